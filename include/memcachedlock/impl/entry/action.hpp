@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 /// allowed to do.
 struct AcquireState {
   std::optional<std::size_t> position = {};  ///< our position in the queue, if any
-  /// This acquire should now remove expired entries ahead of its own.
+  /// There are expired entries ahead of ours, and this acquire should remove them now.
   bool has_expired = false;
   bool is_free = false;    ///< the record has no entry
   bool may_share = false;  ///< the acquire can hold the lock along with the current holders
@@ -19,10 +19,12 @@ struct AcquireState {
   bool is_held_here = false;
   /// False if our last append left the record unchanged, which means that the item is full.
   bool append_can_succeed = true;
-  bool may_queue = false;   ///< the acquire may wait in the queue
-  bool has_time = false;    ///< the lock could be granted before the wait times out
-  bool is_new = false;      ///< this read is the first that shows us in the queue
-  bool must_write = false;  ///< our entry or the record is due for a refresh
+  bool may_queue = false;  ///< the acquire may wait in the queue
+  bool has_time = false;   ///< the lock could be granted before the wait times out
+  bool is_new = false;     ///< this read is the first that shows us in the queue
+  /// Our entry or the whole item must be written again, because it would expire during the wait or
+  /// the log has grown too long.
+  bool must_write = false;
 };
 
 /// The next write of an acquire. `refresh_wait` renews our queue entry or the record, so that

@@ -1,4 +1,5 @@
-// Removes entries in the background, after a request that got no response and after unlock().
+// Removes entries (holders and waiters) from their locks in the background. This is needed after a
+// request that got no response, and to verify the release that unlock() has sent.
 //
 // unlock() usually sends its removal without waiting for the response, so a background thread
 // checks 1 to 9 ms later that the entry is gone. Renewals that are due go first. If the check fails

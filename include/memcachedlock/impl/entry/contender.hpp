@@ -1,4 +1,9 @@
 // Drives one acquire at one server, from its first request until it holds the lock or gives up.
+//
+// The record is the memcached item that lists a lock's holders and waiters, with one entry for
+// each. A key's home server is the server that stores its record, and a key has two of them while
+// the server list changes. The restart guard blocks acquires after a restart or flush of memcached,
+// until earlier leases have expired.
 #pragma once
 
 #include <chrono>
@@ -23,8 +28,8 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires a lock at one server. Invariant: between calls, any entry that the contender has
-/// written is either tracked as its queue entry or is being removed.
+/// Acquires a lock at one server. It never leaks an entry: between calls, each entry that it has
+/// written to memcached is either its current place in the queue or is being removed.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
 class Contender {
@@ -34,28 +39,33 @@ class Contender {
   struct Contended {
     Contention contention;
   };
-  /// The server was restarted, and the restart guard grants no locks before `until`.
+  /// The server was restarted or flushed, so no lock is granted before `until`. The delay protects
+  /// clients that held a lock before the restart.
   struct BlockedByGuard {
     Clock::time_point until;
-    bool is_restart_pause = false;  ///< see Admission
+    /// Whether this is the restart pause, the short period in which only earlier holders may lock.
+    bool is_restart_pause = false;
   };
-  /// The record's log is long. The caller must pause, so that other clients can compact it.
+  /// The lock's item has accumulated many log operations. The caller must pause until `until`, so
+  /// that another client can compact the item without a conflicting write.
   struct CompactionDelay {
     Clock::time_point until;
   };
-  /// The lock is held at this server, but must be acquired at `other` too.
+  /// The server list is changing. The lock is now held at this server, but must be acquired at
+  /// `other` too.
   struct HeldAtOneHome {
     Granted first;
     Server* other = nullptr;
     std::uint64_t floor = 0;    ///< the minimum fencing epoch during the server list change
     bool is_left_over = false;  ///< the new list is in effect, so only `other` is needed
   };
-  /// The key must be locked at `where` first. If `where` is null, the caller must look up the home
-  /// server again in the client's current server list.
+  /// The key must be locked at the server `where` first. If `where` is null, the caller must look
+  /// up the key's server again in the client's current server list.
   struct OtherHomeFirst {
     Server* where = nullptr;
   };
-  /// This server is an alias of the first home server, so the owner already holds the key here.
+  /// The key had to be locked at two servers, but both names refer to the same memcached instance,
+  /// so the owner already holds the key here.
   struct SameServer {};
   using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay, HeldAtOneHome,
                                OtherHomeFirst, SameServer>;
@@ -72,15 +82,15 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
-  /// Moves the END of each unconfirmed holder in the last read up to the end of the confirmation
-  /// grace period. An acquire calls this when it gives up, because a series of short waits would
-  /// never watch a dead waiter long enough to remove it.
+  /// Shortens the expiry time of each waiter that was granted the lock but has not acknowledged it,
+  /// as of our last read. An acquire calls this when it gives up. Such a waiter may have crashed,
+  /// and clients with short wait timeouts would never observe it long enough to remove it.
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] HomeServers& home_servers() noexcept { return home_servers_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
-  /// When an attempt may join the record's queue.
+  /// The conditions under which an attempt may join the lock's queue in memcached.
   struct Queueing {
     /// The attempt joins only if the lock may be granted before this time.
     Clock::time_point until = do_not_queue;
@@ -121,7 +131,7 @@ class Contender {
     held_here,  ///< a thread of this process holds it
     full        ///< the queue accepts no more waiters
   };
-  enum class Confirmation { done, pending };
+  enum class GrantConfirmation { done, pending };
   struct Prefetched {
     Response response = {};
     std::exception_ptr error = {};
@@ -130,9 +140,9 @@ class Contender {
   [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
   /// Sends the request with which an attempt begins.
   Response first_request();
-  /// Whether the acquire has no entry yet and no reason to stay out of the queue, such as a full
-  /// queue or a holder in this process.
-  [[nodiscard]] bool is_about_to_join() const noexcept;
+  /// Whether an attempt may begin by writing an entry. It may not if we already have an entry, or
+  /// if the last read showed a full queue or a holder in this process.
+  [[nodiscard]] bool may_write_new_entry() const noexcept;
   std::optional<CompactionDelay> pause_before_first_request();
   /// Processes a response, and sends further requests until the attempt has a result.
   Attempt handle_result(Response response);
@@ -145,16 +155,17 @@ class Contender {
   /// it must not apply to the next entry.
   void new_acquisition_id();
 
-  void note_holding(const Record& found);
+  void record_held_state(const Record& found);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> secure_lease(const Record& found, const Snapshot& snapshot);
   /// Rewrites the record with our entry confirmed and its lease restarted.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
-  /// Turns our entry into a Granted, unless the server metadata rules out the grant or the lease
-  /// has nearly expired.
+  /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
+  /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
+  /// list change, the result may name another server at which to lock the key.
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
-                      std::chrono::milliseconds lease, Confirmation confirmation);
+                      std::chrono::milliseconds lease, GrantConfirmation confirmation);
 
   /// Describes a record in which we don't hold the lock, for next_action().
   [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
@@ -165,32 +176,35 @@ class Contender {
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
   /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
   /// it must refresh its entry.
-  void evaluate_wait(const Record& found, AcquireState& state);
+  void fill_in_queue_state(const Record& found, AcquireState& state);
   Response perform_action(Action action, const Record& found, Cas cas);
   Response leave_queue();
   Contended report_contention(Record found, const AcquireState& state, const Response& response);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const GrantNotice& grant);
-  /// Whether a notified waiter must confirm its grant with a request before it may use the lock.
+  /// Whether a waiter that was notified of its grant must acknowledge the grant in memcached before
+  /// it may use the lock.
   [[nodiscard]] bool must_confirm_first() const;
 
-  /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed and the
-  /// restart guard is still closed. May replace `response` with a newer one.
-  std::optional<BlockedByGuard> find_guard(Response& response);
-  /// Whether the restart guard must be checked again, because the server metadata in `snapshot`
-  /// does not match the cache generation for which the guard was found open.
-  [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
+  /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
+  /// recently that no lock may be granted yet. May replace `response` with a newer one.
+  std::optional<BlockedByGuard> detect_restart_block(Response& response);
+  /// Whether the server may have been restarted or flushed since this acquire last checked that
+  /// locks may be granted, judging by the server metadata in `snapshot`.
+  [[nodiscard]] bool needs_restart_guard_check(const Snapshot& snapshot) const;
   /// Removes our entry if `response` shows it, and switches to a new acquisition id.
-  void withdraw(Response& response);
+  void withdraw_entry(Response& response);
 
-  /// Removes our entry and returns true if this server is an alias of the first home server. The
-  /// holder in the record is then this same acquire, which would otherwise wait for itself.
+  /// While the server list changes, a key is locked at two servers. If both turn out to be the same
+  /// memcached instance, removes our second entry and returns true, because the acquire would
+  /// otherwise wait for its own first entry.
   bool withdraw_if_same_server(const Record& found, const Snapshot& snapshot);
-  Attempt check_other_home(Granted&& granted, const Admission& admission,
-                           const Placement& placement);
+  Attempt check_if_other_server_needed(Granted&& granted, const Admission& admission,
+                                       const Placement& placement);
 
-  /// These two functions send the next extra request that a member of a named owner needs before it
-  /// can use the lock. They return nothing if no request is needed.
+  /// These two functions complete an acquire by a named owner (an owner that several processes
+  /// share). They agree on the owner's fencing token and remove its reservations. Each call sends
+  /// at most one request, and returns its response, or nothing if no request is needed.
   std::optional<Response> join_named_owner(const Record& found, const Snapshot& snapshot);
   std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
@@ -199,8 +213,9 @@ class Contender {
   /// as the sender's prefetched response.
   static void send_first_requests(Server& server, std::span<Contender* const> senders,
                                   std::span<const Server::Write> requests);
-  /// Takes over each record whose only entry has already been released by this process.
-  static void replace_released(Server& server, std::span<Contender* const> contenders);
+  /// For each contender whose record contains only an entry that this process has already released,
+  /// replaces that entry with the contender's own.
+  static void replace_released_entries(Server& server, std::span<Contender* const> contenders);
   /// Returns and clears the response that prefetch() stored, or throws the error that it stored.
   Response take_prefetched_response();
 
@@ -220,25 +235,28 @@ class Contender {
   bool is_in_record_ = false;  // our entry was in the record when it was last read
 
   // State of the whole acquire, which persists when the entry is replaced.
-  // A request failed and may still be in flight. Arriving late, it could move the END of our
-  // unconfirmed grant backward.
+  // Whether a request failed and may still be in flight. If it arrived after we were granted the
+  // lock, it could shorten our entry's expiry time.
   bool has_unacked_request_ = false;
-  // The previous response showed our write, and that write was not bounded (see secure_lease()).
+  // Whether the previous response showed a write of ours that makes waiters go by the stored expiry
+  // time instead of their own clocks. After a write without a response, secure_lease() needs two
+  // consecutive responses that show this.
   bool has_shown_unbounded_write_ = false;
   LastRead last_read_ = LastRead::none;
   std::uint64_t enqueued_at_cas_id_ =
       0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
   RestartGuard guard_;
-  bool may_pause_;  // the acquire may still pause once to let others compact the log
+  bool may_pause_for_compaction_;  // the acquire may still pause once to let others compact the log
 };
 
 /// Removes a queue entry that no other thread will adopt. If that fails, the entry is removed in
 /// the background.
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
-/// Acquires a key that is already held at `first` at its second home server too, without waiting.
-/// Returns nothing if the key is not available there. The restart guard is skipped, because the
-/// lease at `first` already excludes other holders. Throws Unavailable, ServerError.
+/// During a server list change, acquires a key that is already held at the server `first` at its
+/// other server too, without waiting. Returns nothing if the key is not available there. The usual
+/// delay after a restart is skipped, because the lease at `first` already excludes other holders.
+/// Throws Unavailable, ServerError.
 std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
                                               InheritedToken fence,
                                               std::chrono::milliseconds lease);

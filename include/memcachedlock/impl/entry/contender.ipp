@@ -11,8 +11,8 @@
 // polling the record.
 //
 // Each attempt also removes the expired entries ahead of ours. An entry has expired when the
-// server's clock has passed its END, or when our own clock shows that a holder has not renewed its
-// lease in time (PROTOCOL.md, "Expired entries").
+// server's clock has passed its expiry time, or when our own clock shows that a holder has not
+// renewed its lease in time (PROTOCOL.md, "Expired entries"). contender.hpp defines the terms.
 #include "contender.hpp"
 
 #include <fmt/format.h>
@@ -50,23 +50,24 @@ using std::chrono::milliseconds;
 // client that finds the queue full polls without joining.
 constexpr std::size_t max_queued_waiters = 200;
 
-// A waiter with at least this much time left joins the queue however long it is, because the
-// holders may release sooner than usual.
-constexpr milliseconds short_wait{5};
+// A waiter joins the queue regardless of the queue's length if at least this much of its wait
+// timeout remains, because the holders may release sooner than usual.
+constexpr milliseconds always_enqueue_threshold{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
 constexpr int max_refreshes = 4;
 
 /// Until when a server is presumed to be out of memory.
-struct FullServer {
+struct ServerOutOfMemoryState {
   std::atomic<Clock::time_point> until;
 };
 
-/// Whether to give up after `retries` retried writes have left no item at the server. Contention
-/// can cause that too, so only a long series indicates that the server is out of memory. For one
-/// second after such a series, fail-open locks retry only once.
+/// Whether to stop retrying a write after which the item was missing `retries` times. A missing
+/// item means either that another client deleted it or that the server is out of memory, so memory
+/// is blamed only after `max_tries` retries. For the next second, the server is presumed to be
+/// full, and fail-open locks give up after one retry.
 bool is_out_of_retries(const RoutedLock& lock, int retries) {
-  auto& full_until = lock.server().state<FullServer>().until;
+  auto& full_until = lock.server().state<ServerOutOfMemoryState>().until;
   if (retries < max_tries)
     return retries > 0 && lock->is_fail_open() && Clock::now() < full_until.load();
   full_until.store(Clock::now() + std::chrono::seconds(1));
@@ -86,8 +87,8 @@ bool needs_rewrite(const Record& found, const RoutedLock& lock) {
 void update_key_stats(const Record& found, const RoutedLock& lock,
                       const std::string& acquisition_id) {
   const bool is_shared = lock->capacity != exclusive;
-  // Only a `cas` can extend EXPIRY, and it fails while other clients keep appending. So when EXPIRY
-  // is near, new acquires pause just as they do for log compaction.
+  // Extending the item's TTL needs a `cas`, which fails while other clients keep appending. So when
+  // the item is about to expire, new acquires pause briefly to let that `cas` succeed.
   const bool expires_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
                             found.expiry <= lock.server().clock().end_of(lock->options.timeout);
   lock->stats.note_length(found);
@@ -103,14 +104,14 @@ void update_key_stats(const Record& found, const RoutedLock& lock,
 /// queue and leaving it again would delay others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto remaining = until - Clock::now();
-  return remaining >= short_wait ||
+  return remaining >= always_enqueue_threshold ||
          static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < remaining;
 }
 
-/// Whether `holder` is a thread of this process that will wake our local queue when it releases. A
-/// holder does not if it uses a different local queue, has not noticed its grant, or is only a
-/// reservation. A non-exclusive holder does not count either, because other processes may hold the
-/// lock too.
+/// Whether `holder` is a thread of this process that will wake our in-process queue when it
+/// releases the lock. That is not the case if it uses another in-process queue (for another server
+/// list), has not noticed that it got the lock, or is only a reservation. A non-exclusive holder
+/// does not count either, because other processes may hold the lock too.
 bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
   if (!belongs_to_this_process(holder.acquisition_id) || !spec.stats.was_held_by(spec.list_hash))
     return false;
@@ -149,7 +150,7 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
       wait_(routed_lock(), std::move(wake)),
       expired_(routed_lock()),
       guard_(spec().options.restart_guard),
-      may_pause_(wait_mode != WaitMode::no_wait) {}
+      may_pause_for_compaction_(wait_mode != WaitMode::no_wait) {}
 
 // One attempt
 
@@ -157,9 +158,9 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
   queueing_ = queueing;
 
-  // Write nothing while the restart guard is known to be closed. find_guard() detects a restart
-  // that we do not know about yet from the response. Skip this step after a failed prefetch,
-  // because it could contact the failing server again.
+  // Write nothing if the server is known to have restarted so recently that no lock may be granted.
+  // A restart that we do not know about yet is detected later, from the response. Skip this check
+  // after a failed prefetch, because it could contact the failing server again.
   if (!has_failed()) {
     const Admission admission =
         spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
@@ -169,7 +170,8 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
     }
     writer_.set_admitted_generation(admission.cache_generation);
 
-    // The last request may have shown that the server is too slow for a short first lease.
+    // Lengthen the initial lease if recent requests have shown that the server is too slow for a
+    // short one.
     if (!is_in_record_ && !prefetched_)
       writer_.set_lease(std::max(writer_.lease(), routed_lock().first_lease()));
   }
@@ -191,7 +193,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 /// exists, so if this process has recently seen other entries there, the acquire saves a round trip
 /// by appending its entry right away.
 Response Contender::first_request() {
-  if (!is_about_to_join()) return writer_.read();
+  if (!may_write_new_entry()) return writer_.read();
   const KeyStats& stats = spec().stats;
   const auto begin_wait = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
 
@@ -211,15 +213,16 @@ Response Contender::first_request() {
   return last_read_ == LastRead::none ? writer_.add() : writer_.read();
 }
 
-bool Contender::is_about_to_join() const noexcept {
+bool Contender::may_write_new_entry() const noexcept {
   return !is_in_record_ && (last_read_ == LastRead::none || last_read_ == LastRead::contended);
 }
 
-/// Log compaction needs a `cas`, which fails as long as new clients keep appending. An acquire
-/// therefore pauses once before it joins a long record.
+/// Returns a pause if the lock's log has grown too long, at most once per acquire. Compacting the
+/// log needs a `cas`, which would keep failing if new clients appended their entries without a
+/// pause.
 std::optional<Contender::CompactionDelay> Contender::pause_before_first_request() {
-  if (!is_about_to_join() || !may_pause_) return std::nullopt;
-  may_pause_ = false;
+  if (!may_write_new_entry() || !may_pause_for_compaction_) return std::nullopt;
+  may_pause_for_compaction_ = false;
   const auto pause = spec().stats.take_compaction_delay();
   if (pause.count() <= 0) return std::nullopt;
   return CompactionDelay{Clock::now() + pause};
@@ -228,17 +231,17 @@ std::optional<Contender::CompactionDelay> Contender::pause_before_first_request(
 /// Each iteration examines one response, and either returns a result or sends one more request.
 Contender::Attempt Contender::handle_result(Response response) {
   Server& server = routed_lock().server();
-  int adds = 0;
+  int add_retries = 0;
   int refreshes = 0;
   Action last_action = Action::nothing;
   for (int tries = 0; tries < max_contended_attempts; ++tries) {
-    if (const auto guarded = find_guard(response)) return *guarded;
+    if (const auto guarded = detect_restart_block(response)) return *guarded;
 
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
     if (!response.snapshot.lock) {
       new_acquisition_id();
-      if (is_out_of_retries(routed_lock(), adds++)) raise_out_of_memory(server, spec().key);
+      if (is_out_of_retries(routed_lock(), add_retries++)) raise_out_of_memory(server, spec().key);
       response = writer_.add();
       continue;
     }
@@ -252,11 +255,11 @@ Contender::Attempt Contender::handle_result(Response response) {
     // Fast path: we hold the lock. The lease counts from before our write was sent, because the
     // response may have been delayed (PROTOCOL.md, "Rules of leases").
     if (found.holds(writer_.acquisition_id())) {
-      note_holding(found);
+      record_held_state(found);
       auto next = secure_lease(found, response.snapshot);
       if (!next) {
         return check_grant(response.snapshot, std::move(found), writer_.written().started,
-                           writer_.lease(), Confirmation::done);
+                           writer_.lease(), GrantConfirmation::done);
       }
       response = *std::move(next);
       continue;
@@ -320,16 +323,17 @@ void Contender::new_acquisition_id() {
 
 // When the record shows us as a holder
 
-void Contender::note_holding(const Record& found) {
+void Contender::record_held_state(const Record& found) {
   const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
   if (was_granted && wait_.note_grant_known())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
-/// Applies the read-back rule (PROTOCOL.md, "Rules of leases"): a lease is valid only if the record
-/// that was read back shows it. Repairs the first condition that fails. After the `add` of an
-/// uncontended key, only the named-owner case at the end can apply.
+/// A holder may rely on its lease only if the record that it read back shows that lease
+/// (PROTOCOL.md, "Rules of leases"). This function checks each condition in turn, and sends a write
+/// that fixes the first one that fails. An uncontended acquire needs no such write unless its owner
+/// is named.
 std::optional<Response> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
@@ -338,28 +342,32 @@ std::optional<Response> Contender::secure_lease(const Record& found, const Snaps
   const bool item_lasts = found.outlasts(own, written.with_expiry);
   const bool shows_our_write =
       own.count >= written.count && (written.is_bounded || !own.is_bounded());
-  const bool was_shown_before = has_shown_unbounded_write_;
+  const bool was_write_seen_in_previous_response = has_shown_unbounded_write_;
   has_shown_unbounded_write_ = shows_our_write && !written.is_bounded;
 
-  // Our write did not take effect. If it was a `cas` that lost to another rewrite, and that rewrite
-  // has extended EXPIRY far enough, it suffices to append a lease op, which cannot lose such a
-  // race.
+  // Our write did not take effect, so write again. If it was a `cas` that lost to another client's
+  // rewrite, and the item now lives long enough, append a renewal instead, because an append cannot
+  // lose such a race.
   if (!shows_our_write) {
     const bool lost_cas_race = written.with_expiry && found.expiry != 0 && item_lasts;
     return lost_cas_race ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
   }
 
-  // The entry is still an unconfirmed waiter's, or its END is earlier than the one that we wrote.
+  // Renew the entry if we have not yet acknowledged that we got the lock, or if its stored expiry
+  // time is earlier than the one that we wrote.
   if (!own.confirmed || own.end < written.end) return writer_.extend(own, lease);
 
-  // An earlier write that got no response may have raised COUNT instead of our latest one. Waiters
-  // would then time the lease from an earlier moment than we do, and remove us too soon. So after
-  // such a write, our writes are not bounded, which makes waiters go by END, and two consecutive
-  // responses must show one of them (PROTOCOL.md, "Rules of watched leases").
-  if (writer_.unacked_writes() > 0 && !was_shown_before) return writer_.extend(own, lease);
+  // If an earlier write got no response, the entry's higher `count` may come from that write and
+  // not from our latest one. Waiters start measuring the lease when they see `count` change, so
+  // they could start earlier than we do and remove us too soon. To prevent that, our writes now
+  // tell waiters to go by the stored expiry time, and we repeat the write until two consecutive
+  // responses show it (PROTOCOL.md, "Rules of watched leases").
+  if (writer_.unacked_writes() > 0 && !was_write_seen_in_previous_response)
+    return writer_.extend(own, lease);
 
-  // Either the item would expire during the lease, or LEASE_MS is too short, so that waiters would
-  // remove the entry early. Only a rewrite can raise EXPIRY and LEASE_MS.
+  // Either the item would expire during our lease, or the lease duration stored in our entry is too
+  // short, so that waiters would remove the entry early. Both can be fixed only by rewriting the
+  // record.
   if (!item_lasts || !own.allows(lease)) return rewrite_with_lease(found, snapshot);
 
   if (lock_request().owner.is_named()) return join_named_owner(found, snapshot);
@@ -377,14 +385,14 @@ Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) 
 
 Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found,
                                           Clock::time_point started, milliseconds lease,
-                                          Confirmation confirmation) {
+                                          GrantConfirmation confirmation) {
   assert(snapshot.lock && found.includes(writer_.acquisition_id()));
-  const bool confirmed = confirmation == Confirmation::done;
+  const bool confirmed = confirmation == GrantConfirmation::done;
   wait_.end();
 
-  // Start the cohort's time limit for hand-overs. If the entry may be reused, the limit excludes
-  // this request, so that a slow response does not use up the time in which the next threads can
-  // take the lock without a round trip.
+  // Threads of this process may pass the lock among themselves only for a limited time, which
+  // starts here. If they can reuse this entry without a request, start it now instead of when our
+  // request was sent, so that a slow response does not use up that time.
   const bool includes_request_time = confirmed && !spec().may_reuse_entry();
   if (cohort_.passes == 0) cohort_.since = includes_request_time ? started : Clock::now();
 
@@ -393,8 +401,8 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   // list").
   const Admission now = routed_lock().admit(snapshot, guard_);
 
-  // If the server has restarted since that read, the record is gone. Writing `^granted` may show
-  // such a restart, too.
+  // If the server has restarted since the record was read, our entry is gone. Otherwise, record on
+  // the server that it has granted a lock. That write can also reveal a restart.
   bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
   if (!is_gone && now.is_admitted)
     is_gone = !write_granted_marker(routed_lock().server(), spec().key.text(), now);
@@ -417,8 +425,8 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .unacked_writes = writer_.unacked_writes()};
   forget();
 
-  // Give the lock back if the server has restarted, the restart guard is closed, or the response
-  // came so late that the caller would lose the lease immediately.
+  // Release the lock again if the server has restarted, may not grant locks yet after an earlier
+  // restart, or responded so late that the caller would lose the lease immediately.
   if (is_gone || !now.is_admitted || granted.is_nearly_expired()) {
     granted.remove_now();
     if (!now.is_admitted) return BlockedByGuard{now.retry_at, now.is_restart_pause};
@@ -427,7 +435,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
   // Fast path: no server list change is in progress, so the key needs no other server.
   if (granted.is_sufficient && !home_servers_.first()) return granted;
-  return check_other_home(std::move(granted), now, placement);
+  return check_if_other_server_needed(std::move(granted), now, placement);
 }
 
 // When another client holds the lock
@@ -439,15 +447,16 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
     at.is_new = !wait_.has_polled();
     note_waiting(found, response, at);
   } else {
-    // Our entry may have been granted the lock and removed without our noticing. A late
-    // notification for its id must not apply to the next entry (PROTOCOL.md, "Rules of the queue").
+    // Our entry is not in the record, but it may have been granted the lock and removed without our
+    // noticing. Switch to a new id, so that a late notification of that grant cannot be mistaken
+    // for a grant to our next entry (PROTOCOL.md, "Rules of the queue").
     new_acquisition_id();
   }
 
   // Expired entries are about to be removed, so they must not cause a mode conflict or count toward
   // the length of the queue.
-  const bool staggers_removal = at.position || last_read_ == LastRead::full;
-  expired_.find(found, writer_.acquisition_id(), staggers_removal);
+  const bool defers_to_earlier_waiters = at.position || last_read_ == LastRead::full;
+  expired_.find(found, writer_.acquisition_id(), defers_to_earlier_waiters);
   at.has_expired = expired_.any();
   if (!at.has_expired && !expired_.has_seen_expired()) check_modes(found);
   at.is_free = found.entries.empty();
@@ -457,7 +466,7 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
   at.append_can_succeed = enqueued_at_cas_id_ != response.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
-  if (!joins_the_holders) evaluate_wait(found, at);
+  if (!joins_the_holders) fill_in_queue_state(found, at);
   return at;
 }
 
@@ -487,7 +496,7 @@ bool Contender::may_hold_beside_others(const Record& found) const {
   return found.entries.size() < max_record_entries && found.has_room_for(spec().capacity);
 }
 
-void Contender::evaluate_wait(const Record& found, AcquireState& state) {
+void Contender::fill_in_queue_state(const Record& found, AcquireState& state) {
   const bool is_record_full = !state.position && found.entries.size() >= max_record_entries;
   state.is_full = is_record_full || state.position.value_or(found.waiters()) >= max_queued_waiters;
   state.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
@@ -522,10 +531,10 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
     }
     case Action::refresh_wait:
       if (needs_rewrite(found, routed_lock())) return writer_.replace(found, cas);
-      return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
+      return writer_.extend(*found.find(writer_.acquisition_id()), wait_.lengthen_for_refresh());
     case Action::remove_expired:
-      expired_.warn_of_long_lease(found);
-      if (auto pruned = expired_.without_expired(found, cas.id))
+      expired_.warn_if_holder_expired(found);
+      if (auto pruned = expired_.choose_pruned_rewrite(found, cas.id))
         return writer_.replace(*std::move(pruned), cas);
       return writer_.append(expired_.removals());
     case Action::replace_empty_record:
@@ -558,13 +567,14 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
   return result;
 }
 
-/// A notified waiter normally confirms its grant with a request, which starts its full lease.
+/// Handles a notification that we were granted the lock. The waiter normally acknowledges the grant
+/// with a request, which starts its full lease.
 ///
-/// Only the waiter for a fail-open lock may use the lock immediately, without a request. It then
-/// has a short lease until a background thread confirms the grant. This is safe because other
-/// clients give a granted waiter time to confirm: its lease duration, up to the
-/// `confirmation_grace` of 2 s. The short lease is no longer than that, and counts from our last
-/// poll, which preceded the grant (PROTOCOL.md, "Rules of notifications").
+/// Only the waiter for a fail-open lock may use the lock immediately. It then has a short lease
+/// until a background thread sends the acknowledgment. This is safe because other clients wait for
+/// that acknowledgment for one lease duration, up to 2 s (`confirmation_grace`), before they remove
+/// the entry. The short lease is no longer than that, and counts from our last poll, which preceded
+/// the grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const our_entry = found ? found->find(writer_.acquisition_id()) : nullptr;
@@ -575,7 +585,7 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
   spec().stats.learn(found->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
-  const auto lease = wait_.lease_of(grant, *our_entry, writer_.lease());
+  const auto lease = wait_.lease_from_notification(grant, *our_entry, writer_.lease());
   if (!lease || must_confirm_first())
     return handle_result(writer_.extend(*our_entry, writer_.lease()));
 
@@ -587,15 +597,16 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
     found->entries.back().capacity = exclusive;
   }
   return check_grant(lease->snapshot, *std::move(found), lease->started, lease->length,
-                     Confirmation::pending);
+                     GrantConfirmation::pending);
 }
 
 bool Contender::must_confirm_first() const {
-  // A fail-closed or renewing holder relies on its full lease. If the process stalled before a
-  // background thread confirmed the grant, another client could take the lock after the grace
-  // period.
+  // A fail-closed or renewing holder relies on its full lease, so it cannot leave the
+  // acknowledgment to a background thread. If the process stalled before that thread ran, another
+  // client could take the lock within 2 s.
   if (!spec().is_fail_open() || spec().options.renew) return true;
-  // A request of ours that is still in flight could move the unconfirmed entry's END backward.
+  // A request of ours that is still in flight could shorten the entry's expiry time, unless we
+  // acknowledge the grant first.
   if (has_unacked_request_) return true;
   // During a server list change, and for a named owner, the notification does not carry enough
   // information to determine the fencing token.
@@ -609,8 +620,8 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   handoff.snapshot.matches_sent_value = false;  // the value was sent by another thread's writer
   dequeue_async();
 
-  // A reused entry was validated when it was granted, but its lease may have run out if this thread
-  // has stalled since the hand-over.
+  // The previous holder passed on its own entry and lease, so no request is needed. The lease must
+  // be checked again, because this thread may have stalled since the hand-over.
   if (handoff.reused) {
     if (!handoff.reused->is_nearly_expired()) return std::move(*handoff.reused);
     handoff.reused->remove_now();
@@ -675,7 +686,7 @@ void Contender::shorten_unconfirmed_grants() noexcept {
   if (!contended_record_) return;
   try {
     auto [record, cas] = *std::exchange(contended_record_, std::nullopt);
-    shorten_unconfirmed(routed_lock().server(), spec().key, std::move(record), cas);
+    shorten_unconfirmed_holders(routed_lock().server(), spec().key, std::move(record), cas);
   } catch (const std::exception&) {
     // The server is failing, so leave the queue in the background instead of blocking on another
     // request.
@@ -693,8 +704,9 @@ std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
 
 void Contender::adopt_queue_entry(std::string acquisition_id) {
   forget();
-  // No entry can have this END, so secure_lease() always confirms a grant with a write of our own
-  // instead of relying on an earlier write.
+  // We do not know when the other thread last wrote the entry, so our lease cannot count from that
+  // write. Recording an impossibly late expiry time forces secure_lease() to write the entry again
+  // once it holds the lock.
   writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record_ = true;
   (void)wait_.begin(writer_.acquisition_id());
@@ -702,27 +714,27 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 
 // After a restart of memcached (PROTOCOL.md, "Rules of restarts")
 
-/// An acquire must have no entry during the restart guard or the restart pause, because an earlier
-/// holder that is reclaiming its lock would mistake the entry for a new holder and give up. A flush
-/// is detected only after the entry was written, so the entry is removed before any other request,
-/// even if the guard then turns out to be open.
+/// After a restart or flush, earlier holders write their entries again to restore their locks. They
+/// would mistake our entry for a new holder and give up, so it must not stay in the record. We
+/// detect a flush only from the response to our write, so we remove the entry before any other
+/// request, even if it then turns out that locks may be granted.
 ///
-/// If every iteration shows a new cache generation, the server is out of memory and cannot keep any
-/// item.
-std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& response) {
+/// If the server appears freshly flushed in every iteration, it is out of memory and cannot keep
+/// any item.
+std::optional<Contender::BlockedByGuard> Contender::detect_restart_block(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     // If the record disappeared while we were queued, read the metadata to check for a flush.
-    const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;
-    if (has_queue_gone && !response.snapshot.includes_metadata)
+    const bool has_record_disappeared = is_in_record_ && !response.snapshot.lock;
+    if (has_record_disappeared && !response.snapshot.includes_metadata)
       response = writer_.read_with_metadata();
 
-    // Fast path: the server has not been restarted or flushed since the guard was found open.
+    // Fast path: the server has not been restarted or flushed since this acquire last checked.
     const Snapshot& snapshot = response.snapshot;
-    const bool is_new_generation = may_be_guarded(snapshot);
+    const bool is_new_generation = needs_restart_guard_check(snapshot);
     if (!is_new_generation && snapshot.incarnation == writer_.admitted_generation().incarnation)
       return std::nullopt;
 
-    if (is_new_generation) withdraw(response);
+    if (is_new_generation) withdraw_entry(response);
     const Admission admission = routed_lock().admit(snapshot, guard_);
     if (!admission.is_admitted) {
       if (!snapshot.lock) forget();
@@ -737,12 +749,12 @@ std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& respons
   raise_out_of_memory(routed_lock().server(), spec().key);
 }
 
-bool Contender::may_be_guarded(const Snapshot& snapshot) const {
+bool Contender::needs_restart_guard_check(const Snapshot& snapshot) const {
   return guard_ != RestartGuard::off && snapshot.includes_metadata &&
          !writer_.admitted_generation().is_proven_by(snapshot);
 }
 
-void Contender::withdraw(Response& response) {
+void Contender::withdraw_entry(Response& response) {
   is_in_record_ = false;  // so that recover_from() does not keep the entry after an error
   if (const std::optional<Item>& item = response.snapshot.lock) {
     if (Record found = read(response); found.includes(writer_.acquisition_id()))
@@ -754,27 +766,30 @@ void Contender::withdraw(Response& response) {
 // During a server list change (PROTOCOL.md, "Rules of server list changes")
 
 bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& snapshot) {
-  // A waiter does not reach check_grant(), so this is where it learns of a server list change.
+  // Process changed server metadata here, so that the client learns of a server list change even
+  // while it waits. Otherwise the metadata would be examined only once the lock is granted.
   Server& server = routed_lock().server();
   const bool has_metadata_changed =
       snapshot.includes_metadata &&
       !spec().cluster->is_metadata_current(server, snapshot.metadata, snapshot.incarnation, {});
   if (has_metadata_changed) (void)routed_lock().admit(snapshot, RestartGuard::off);
-  if (!home_servers_.is_first(snapshot.metadata)) return false;
+  if (!home_servers_.is_same_as_first_server(snapshot.metadata)) return false;
 
   if (!found.includes(writer_.acquisition_id())) forget();
   dequeue_async();
   return true;
 }
 
-/// Clients that use the old and the new server list must compete in at least one common record, so
-/// during a change a key is locked at both its old and its new home server.
-Contender::Attempt Contender::check_other_home(Granted&& granted, const Admission& admission,
-                                               const Placement& placement) {
-  // This server is the second home server, and the key is already held at the first.
+/// Decides whether a lock that was granted here must also be acquired at another server. During a
+/// server list change, a key is locked at both its old and its new server, so that clients exclude
+/// each other whichever list they use.
+Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
+                                                           const Admission& admission,
+                                                           const Placement& placement) {
+  // The key is already held at another server, and this is the second of its two servers.
   if (const auto& first = home_servers_.first()) {
     const bool is_same = first->metadata().id == admission.metadata->id;
-    if (!is_same && !home_servers_.is_second_outdated({admission.metadata, {}}))
+    if (!is_same && !home_servers_.is_second_server_outdated({admission.metadata, {}}))
       return std::move(granted);
     granted.remove_now();
     if (is_same) return SameServer{};
@@ -783,12 +798,12 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
   // Clients lock at the old list's server first, because fencing tokens must come from the new
   // list's server. Mutual exclusion does not depend on this order.
-  const bool came_too_early =
+  const bool server_has_older_list =
       !placement.includes_this_server &&
       spec().cluster->precedes(admission.metadata->list, routed_lock().server(),
                                routed_lock().membership());
   const bool is_out_of_order =
-      placement.includes_this_server || placement.next_home != nullptr || came_too_early;
+      placement.includes_this_server || placement.next_home != nullptr || server_has_older_list;
   if (placement.current_home != nullptr && is_out_of_order) {
     granted.remove_now();
     return OtherHomeFirst{placement.current_home};
@@ -808,7 +823,8 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
   const Entry& our_entry = *found.find(writer_.acquisition_id());
   if (!our_entry.fence) return propose_fencing_token(snapshot);
 
-  // The owner holds the lock now, so remove the reservations that were kept for it.
+  // A reservation keeps the lock for an owner that is not using it. The owner holds the lock again
+  // now, so remove its reservations.
   std::string log_ops;
   for (const Entry& holder : std::span(found.entries).first(found.holders())) {
     const bool has_same_owner =
@@ -820,8 +836,8 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
   return writer_.append(std::move(log_ops));
 }
 
-/// Proposes a fencing token for the named owner. All of its members use the first token that any of
-/// them writes (PROTOCOL.md, "Rules of fencing tokens").
+/// Proposes a fencing token for a named owner. All processes that share the owner use the first
+/// token that any of them writes (PROTOCOL.md, "Rules of fencing tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_metadata) return writer_.read_with_metadata();
   const Admission admission = routed_lock().admit(snapshot, RestartGuard::off);
@@ -834,7 +850,7 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
   // If the lock must be held at another server too, the fencing token comes from there.
   const auto& versioned = snapshot.metadata;
   if (versioned && (home_servers_.needs_other_server(*versioned) ||
-                    home_servers_.is_second_outdated(*versioned)))
+                    home_servers_.is_second_server_outdated(*versioned)))
     return std::nullopt;
 
   std::string log_op;
@@ -876,13 +892,13 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
     senders.push_back(contender);
   }
   send_first_requests(server, senders, requests);
-  replace_released(server, senders);
+  replace_released_entries(server, senders);
 
-  // After a restart or flush, our entries must be removed immediately, or they would stop earlier
-  // holders from reclaiming their locks. Leaving that to find_guard() would delay most keys until
-  // the first key has reinitialized the server.
+  // If the server was restarted or flushed, remove all of our new entries now, because they would
+  // stop earlier holders from restoring their locks. Each key's own attempt would remove its entry
+  // too, but only after the first key's attempt has reinitialized the server.
   std::erase_if(senders, [](const Contender* contender) {
-    return !contender->may_be_guarded(contender->prefetched_->response.snapshot);
+    return !contender->needs_restart_guard_check(contender->prefetched_->response.snapshot);
   });
   release_prefetched(server, senders);
 }
@@ -893,9 +909,10 @@ Response Contender::take_prefetched_response() {
   return std::move(prefetched.response);
 }
 
-/// After a stall, the background thread may not have removed the released entries yet. Replacing
-/// them in one batch saves each acquire the two round trips of removing one itself.
-void Contender::replace_released(Server& server, std::span<Contender* const> contenders) {
+/// After a stall, entries that this process has released may still be in their records, because the
+/// background thread has not removed them yet. Replacing them all in one batch saves two round
+/// trips per key.
+void Contender::replace_released_entries(Server& server, std::span<Contender* const> contenders) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
   for (Contender* contender : contenders) {
@@ -919,7 +936,7 @@ void Contender::send_first_requests(Server& server, std::span<Contender* const> 
   std::vector<Snapshot> found = server.write_and_read_all(requests);
   for (std::size_t i = 0; i < senders.size(); ++i) {
     senders[i]->prefetched_ =
-        Prefetched{senders[i]->writer_.accept_add(std::move(found[i]), sent_at), nullptr};
+        Prefetched{senders[i]->writer_.process_add_response(std::move(found[i]), sent_at), nullptr};
   }
 }
 

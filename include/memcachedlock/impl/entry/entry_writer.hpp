@@ -1,4 +1,5 @@
-// Builds the entry of an acquire, and sends the requests that write it to the lock's record.
+// Builds the entry (the holder or waiter) that represents an acquire, and sends the requests that
+// write it to the lock's record in memcached.
 #pragma once
 
 #include <chrono>
@@ -14,7 +15,7 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the entry for `lock_request`. Its END is set when the entry is sent.
+/// Returns the entry for `lock_request`. Its expiry time is filled in when the entry is sent.
 [[nodiscard]] Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_id);
 
 /// Returns a record in which `lock_request` holds the lock alone.
@@ -28,8 +29,10 @@ struct Response {
   std::optional<Record> record = {};
 };
 
-/// Writes one entry, under an acquisition id that is never reused. If the entry that is read back
-/// has at least the END and COUNT of written(), its lease or wait counts from written().started.
+/// Writes one entry, under an acquisition id that is never reused. It remembers its last write, so
+/// that the caller can compare that write with the entry that is read back. If the entry's `end`
+/// and `count` are at least those of the write, the lease or wait counts from when the write was
+/// sent.
 ///
 /// Used by one thread at a time.
 class EntryWriter {
@@ -49,24 +52,28 @@ class EntryWriter {
   void retire_acquisition_id() noexcept;
   [[nodiscard]] std::string&& take_acquisition_id() noexcept { return std::move(acquisition_id_); }
   /// Whether a request was sent that may have stored the entry.
-  [[nodiscard]] bool may_have_stored() const noexcept { return stored_; }
+  [[nodiscard]] bool may_have_stored() const noexcept { return may_have_stored_entry_; }
 
   struct LastWrite {
     Clock::time_point started{};
     std::int64_t end = 0;
     std::uint64_t count = 0;
     bool with_expiry = false;  ///< the write also set the item's expiry
-    bool is_bounded = true;    ///< if false, the entry read back must not be bounded either
+    /// Whether the write lets waiters measure the lease with their own clocks
+    /// (Entry::is_bounded()). If not, the write has taken effect only once the stored entry forbids
+    /// that too.
+    bool is_bounded = true;
   };
-  [[nodiscard]] const LastWrite& written() const noexcept { return written_; }
-  /// The number of writes that raise the entry's COUNT and got no response, and so may still take
-  /// effect.
+  [[nodiscard]] const LastWrite& written() const noexcept { return last_write_; }
+  /// The number of writes that got no response, and so may still arrive and increment the entry's
+  /// `count`.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
   /// Takes over an entry that another thread has written.
   void take_over(std::string acquisition_id, const LastWrite& written) noexcept;
 
-  /// The cache generation for which the restart guard was found open. If the server's incarnation
-  /// is a different one, requests that would add an entry only read the record.
+  /// Identifies the period between restarts or flushes of the server for which this acquire has
+  /// checked that locks may be granted. If the server has restarted since, requests that would add
+  /// an entry only read the record.
   [[nodiscard]] const CacheGeneration& admitted_generation() const noexcept {
     return admitted_generation_;
   }
@@ -81,7 +88,7 @@ class EntryWriter {
   Response add();
   /// The two halves of add(), for callers that send several adds in one round trip.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Response accept_add(Snapshot&& found, Clock::time_point sent_at);
+  [[nodiscard]] Response process_add_response(Snapshot&& found, Clock::time_point sent_at);
   /// Appends our entry as a waiter that expires after `length`. The entry holds the lock
   /// immediately if its mode is compatible with all entries ahead of it.
   Response enqueue(std::chrono::milliseconds length);
@@ -100,19 +107,19 @@ class EntryWriter {
 
  private:
   /// Builds the request that appends our entry as a waiter that expires after `length`.
-  [[nodiscard]] Server::Write enqueue_request(std::chrono::milliseconds length) const;
+  [[nodiscard]] Server::Write make_enqueue_request(std::chrono::milliseconds length) const;
   Response send(const Server::Write& write);
-  /// Sends a write that may raise COUNT, and counts it in unacked_writes() if it gets no response
-  /// or has to be resent.
-  Response send_counted(const Server::Write& write);
+  /// Sends a write that may increment the entry's `count`. If the write gets no response or has to
+  /// be resent, it is included in unacked_writes().
+  Response send_tracking_unacked(const Server::Write& write);
 
   LockRequest lock_request_;
   const RoutedLock& lock_ = lock_request_.lock;
   std::string acquisition_id_;
   CacheGeneration admitted_generation_;
-  bool stored_ = false;
+  bool may_have_stored_entry_ = false;
   unsigned unacked_writes_ = 0;
-  LastWrite written_;
+  LastWrite last_write_;
   std::optional<Record> sent_;  // the record of the last `add` or `cas`
 };
 

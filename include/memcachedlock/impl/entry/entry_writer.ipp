@@ -52,13 +52,13 @@ void EntryWriter::new_acquisition_id() {
 
 void EntryWriter::retire_acquisition_id() noexcept {
   acquisition_id_.clear();
-  stored_ = false;
+  may_have_stored_entry_ = false;
 }
 
 void EntryWriter::take_over(std::string acquisition_id, const LastWrite& written) noexcept {
   acquisition_id_ = std::move(acquisition_id);
-  stored_ = true;
-  written_ = written;
+  may_have_stored_entry_ = true;
+  last_write_ = written;
 }
 
 Response EntryWriter::read() {
@@ -71,13 +71,14 @@ Response EntryWriter::read_with_metadata() { return send({.key = &lock_->key}); 
 
 Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
-  // Many readers may come at once, before any of them has seen the others in the record.
+  // If a non-exclusive lock is requested while all connections are in use, expect many holders too.
+  // A burst of readers can arrive before the key's statistics show any of them.
   const bool expects_many_holders =
       lock_->stats.has_many_holders() || (lock_->capacity != exclusive && lock_.server().is_busy());
   return {write_record(lock_.server(), write, expects_many_holders), sent_at};
 }
 
-Response EntryWriter::send_counted(const Server::Write& write) {
+Response EntryWriter::send_tracking_unacked(const Server::Write& write) {
   ++unacked_writes_;
   Response response = send(write);
   if (!response.snapshot.was_resent) --unacked_writes_;
@@ -91,20 +92,20 @@ Server::Write EntryWriter::prepare_add() {
           .record = &*sent_,
           .lifetime = lease_lifetime(acquisition_id_, lock_request_),
           .incarnation = admitted_generation_.incarnation,
-          .stored = &stored_};
+          .stored = &may_have_stored_entry_};
 }
 
-Response EntryWriter::accept_add(Snapshot&& found, Clock::time_point sent_at) {
-  written_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
+Response EntryWriter::process_add_response(Snapshot&& found, Clock::time_point sent_at) {
+  last_write_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
   return {std::move(found), sent_at};
 }
 
 Response EntryWriter::add() {
   Response response = send(prepare_add());
-  return accept_add(std::move(response.snapshot), response.sent_at);
+  return process_add_response(std::move(response.snapshot), response.sent_at);
 }
 
-Server::Write EntryWriter::enqueue_request(milliseconds length) const {
+Server::Write EntryWriter::make_enqueue_request(milliseconds length) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
   entry.end = end_filled_at_send;
   entry.notify_address =
@@ -115,40 +116,43 @@ Server::Write EntryWriter::enqueue_request(milliseconds length) const {
 }
 
 Response EntryWriter::enqueue(milliseconds length) {
-  Server::Write write = enqueue_request(length);
+  Server::Write write = make_enqueue_request(length);
   write.incarnation = admitted_generation_.incarnation;
-  write.stored = &stored_;
+  write.stored = &may_have_stored_entry_;
   write.is_sent_once = true;
   Response response = send(write);
-  written_ = {.started = response.sent_at, .end = response.snapshot.end};
+  last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
   return response;
 }
 
 Response EntryWriter::enqueue_or_add(milliseconds length) {
   Server::Write write = prepare_add();
   write.command = Server::Command::append_or_add;
-  write.log_ops = enqueue_request(length).log_ops;
+  write.log_ops = make_enqueue_request(length).log_ops;
   write.wait = length;
   write.is_sent_once = true;
   Response response = send(write);
   if (response.snapshot.matches_sent_value)
-    return accept_add(std::move(response.snapshot), response.sent_at);
-  written_ = {.started = response.sent_at, .end = response.snapshot.end};
+    return process_add_response(std::move(response.snapshot), response.sent_at);
+  last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
   return response;
 }
 
 Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
-  Server::Write write{
-      .key = &lock_->key, .command = Server::Command::append, .wait = length, .stored = &stored_};
-  // An entry adopted from another thread has that thread's LEASE_MS. If our lease is longer, the
-  // write must not be bounded, or waiters would remove us too early.
+  Server::Write write{.key = &lock_->key,
+                      .command = Server::Command::append,
+                      .wait = length,
+                      .stored = &may_have_stored_entry_};
+  // A bounded write lets waiters remove the entry once the lease duration stored in it has passed.
+  // An entry that we took over from another thread stores that thread's duration, so if our lease
+  // is longer, the write must not be bounded.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
   append_lease_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
-  Response response = send_counted(write);
-  written_ = {.started = response.sent_at,
-              .end = response.snapshot.end,
-              .count = our_entry.count + 1,
-              .is_bounded = is_bounded};
+  Response response = send_tracking_unacked(write);
+  last_write_ = {.started = response.sent_at,
+                 .end = response.snapshot.end,
+                 .count = our_entry.count + 1,
+                 .is_bounded = is_bounded};
   return response;
 }
 
@@ -156,7 +160,7 @@ Response EntryWriter::append(std::string log_ops) {
   return send({.key = &lock_->key,
                .command = Server::Command::append,
                .log_ops = std::move(log_ops),
-               .stored = &stored_});
+               .stored = &may_have_stored_entry_});
 }
 
 Response EntryWriter::replace(Record record, const Cas& cas) {
@@ -171,18 +175,18 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
     if (sent_->entries.size() == 1)
       lifetime.item = lease_lifetime(acquisition_id_, lock_request_).item;
   }
-  Response response = send_counted({.key = &lock_->key,
-                                    .command = Server::Command::cas,
-                                    .record = &*sent_,
-                                    .lifetime = lifetime,
-                                    .cas = cas,
-                                    .stored = &stored_});
+  Response response = send_tracking_unacked({.key = &lock_->key,
+                                             .command = Server::Command::cas,
+                                             .record = &*sent_,
+                                             .lifetime = lifetime,
+                                             .cas = cas,
+                                             .stored = &may_have_stored_entry_});
   if (holds)
-    written_ = {.started = response.sent_at,
-                .end = our_entry->end,
-                .count = our_entry->count,
-                .with_expiry = true,
-                .is_bounded = our_entry->is_bounded()};
+    last_write_ = {.started = response.sent_at,
+                   .end = our_entry->end,
+                   .count = our_entry->count,
+                   .with_expiry = true,
+                   .is_bounded = our_entry->is_bounded()};
   return response;
 }
 

@@ -1,4 +1,6 @@
-// A holder's entry in the lock's record at one server, from when the lock is granted.
+// A holder's entry in the lock's record (the memcached item that lists holders and waiters) at one
+// server, from when the lock is granted. To reclaim a lock is to write its entry again after the
+// server was restarted or flushed.
 #pragma once
 
 #include <algorithm>
@@ -34,17 +36,22 @@ struct Granted {
   Record record;
   Cas cas;
   HomeServer home;
-  std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
+  /// Identifies the run of the memcached process, so it changes when the server restarts.
+  std::uint64_t incarnation = 0;
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
   /// When the lease began. For a notified waiter, this is the time of its last poll.
   Clock::time_point started{};
-  std::chrono::milliseconds lease{0};  ///< at most `confirmation_grace` unless `confirmed`
+  /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has acknowledged
+  /// the grant in memcached.
+  std::chrono::milliseconds lease{0};
   bool confirmed = true;
   Cohort cohort = {};
-  bool is_sufficient = true;    ///< the lock need not be held at another server
-  unsigned unacked_writes = 0;  ///< see HeldEntry::unacked_writes
+  bool is_sufficient = true;  ///< the lock need not be held at another server
+  /// The number of writes to the entry that got no response and may still take effect.
+  unsigned unacked_writes = 0;
 
-  /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
+  /// Returns the fencing token that all processes of a named owner share, or {0, 0} if there is
+  /// none yet.
   [[nodiscard]] FencingToken agreed_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
   /// Whether the lease is within loss_margin() of its expiry, so that a holder would immediately
@@ -63,8 +70,9 @@ struct Granted {
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether the lease began as a provisional lease and has run past `until` without a renewal. A
-  /// waiter may have removed the entry since then (spec/renewal_policy.hpp).
+  /// Whether the lock was acquired with a provisional lease (a short initial lease, see
+  /// spec/renewal_policy.hpp) and the lease has now expired without a renewal. A waiter may then
+  /// have removed the entry.
   [[nodiscard]] bool has_lapsed() const {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
@@ -75,7 +83,8 @@ struct HeldEntry {
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.
   Release release() MCL_REQUIRES(mutex);
-  /// Whether the entry is alone as far as we know, so that send_release() may remove it.
+  /// Whether the lock may be released without waiting for the response, which requires that we know
+  /// of no other holder or waiter.
   [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
   /// Like release(), but does not wait for the response. A background thread checks shortly
   /// afterward that the entry is gone. Returns false if other clients may be waiting or the removal
@@ -101,10 +110,11 @@ struct HeldEntry {
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};
-  /// Whether the lock is reclaimed after a restart or flush. A reentrant acquire may enable this.
+  /// Whether the lock should be restored after a restart or flush of the server. A reentrant
+  /// acquire may enable this.
   std::atomic<bool> may_reclaim;
-  /// Whether a reclaim is in progress: the entry was sent again to a server that had lost it, but
-  /// is not yet known to be valid there.
+  /// Whether the lock is being restored after a restart or flush: the entry was written again, but
+  /// is not yet known to be valid.
   std::atomic<bool> is_reclaiming{false};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
@@ -113,13 +123,14 @@ struct HeldEntry {
   Record record MCL_GUARDED_BY(mutex);
   Cas cas MCL_GUARDED_BY(mutex);
   /// The number of writes to this entry that got no response. Any of them may still arrive and
-  /// raise COUNT.
+  /// increment the entry's `count`.
   unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
-  /// The cache generation in which the entry was last seen.
+  /// Identifies the period between restarts or flushes of the server in which the entry was last
+  /// seen.
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
-  /// The server incarnation that stored the entry before it was reclaimed. It is 0 unless the entry
-  /// has been reclaimed and not yet renewed.
+  /// After the lock was restored following a restart or flush, identifies the run of memcached that
+  /// stored the entry before. It is 0 at other times, and again after the next renewal.
   std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
   /// Whether the entry was written again after a restart or flush.
   bool was_sent_again MCL_GUARDED_BY(mutex) = false;

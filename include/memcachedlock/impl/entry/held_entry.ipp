@@ -2,7 +2,7 @@
 //
 // There are two ways. A holder that expects to be alone deletes the item, provided that its CAS id
 // is still the one that the holder last saw. If that fails, or if the holder expects a waiter, it
-// appends the log operation `-ID`, which removes only its own entry.
+// appends a log operation that removes only its own entry.
 //
 // Either request may arrive after the lease has expired and another client has acquired the key.
 // That client's record has a different CAS id and no entry with this ID, so a late release cannot
@@ -30,7 +30,7 @@ namespace {
 
 /// Updates the entry's cached record and CAS id from `snapshot`. Returns false, and changes
 /// nothing, if the entry is no longer in the record.
-bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
+bool update_cached_record(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
   auto record = parse_record(snapshot.lock);
   if (!record || !record->includes(entry.acquisition_id)) return false;
   entry.record = *std::move(record);
@@ -56,7 +56,7 @@ void remove_together(std::span<HeldEntry* const> entries,
     HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
     if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(before[i])) continue;
-    if (!refresh(entry, before[i])) {
+    if (!update_cached_record(entry, before[i])) {
       outcomes[i] = Release::lost;
     } else if (entry.is_alone()) {
       removals.push_back(
@@ -72,7 +72,8 @@ void remove_together(std::span<HeldEntry* const> entries,
   for (std::size_t i = 0; i < removed.size(); ++i) {
     HeldEntry& entry = *entries[removed[i]];
     entry.mutex.assert_held();
-    if (refresh(entry, after[i]) || !entry.cache_generation.is_proven_by(after[i])) continue;
+    if (update_cached_record(entry, after[i]) || !entry.cache_generation.is_proven_by(after[i]))
+      continue;
     outcomes[removed[i]] = Release::released;
   }
 }
@@ -89,8 +90,9 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      // A majority replica may be reclaimed even if it was acquired without the restart guard,
-      // because new acquires of a majority lock always observe the guard.
+      // Restoring a lock after a restart is safe only if new acquires wait for earlier holders (the
+      // restart guard). New acquires of a majority lock always do, so each of its per-server locks
+      // may be restored even if it was itself acquired without the guard.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
@@ -103,16 +105,17 @@ HeldEntry::HeldEntry(Granted&& granted)
 }
 
 Release HeldEntry::release() {
-  // The write that reclaims the entry may still be in flight and arrive after this release.
+  // The write that restores the entry after a restart may still be in flight and arrive after this
+  // release, so also remove the entry in the background.
   if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);
 
   // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
-  // append `-ID` right away. Once the lease has expired, a holder that has seen no other entry
-  // tries the deletion anyway, because the item may belong to another application by now, and an
-  // append would corrupt it.
+  // append a removal operation right away. The exception is an expired lease: the item may belong
+  // to another application by now, and an append would corrupt it, so the deletion is tried first.
   const bool expects_others = has_waiter() && Clock::now() < until.load();
 
-  // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
+  // A deletion that reports its result needs a connection to itself. While all connections are in
+  // use, delete the item in a request that is batched with those of other threads instead.
   if (!expects_others && is_alone() && lock.server().is_busy()) {
     std::optional<Release> outcome;
     HeldEntry* const self = this;
@@ -120,9 +123,10 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  // If the server was not restarted or flushed, a missing entry may be attributed to our own
-  // removal. After a lapse, a waiter may have removed it instead, so pass an empty cache generation
-  // to have it reported as lost.
+  // If our entry turns out to be missing, remove_entry() may assume that its own request removed
+  // it, unless the server was restarted or flushed. That assumption is wrong if our lease has
+  // lapsed, because a waiter may have removed the entry. Passing an empty CacheGeneration makes it
+  // report the lock as lost.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       expects_others ? RemoveBy::append : RemoveBy::deletion_first,
                       has_lapsed() ? CacheGeneration{} : cache_generation);
@@ -131,14 +135,14 @@ Release HeldEntry::release() {
 bool HeldEntry::send_release() {
   if (!may_send_release()) return false;
 
-  // While all connections are in use, the deletion joins a shared request whose response is read
-  // anyway. A missing entry counts as released, so this path does not detect that an operator broke
-  // the lock.
+  // While all connections are in use, the deletion is batched with the requests of other threads,
+  // and we wait for the response. A missing entry counts as released, so this path does not detect
+  // that an operator has forcibly released the lock.
   Server& server = lock.server();
   if (server.is_busy()) {
     const Snapshot found =
         server.write_and_read({.key = &lock->key, .command = Server::Command::remove, .cas = cas});
-    return !refresh(*this, found);
+    return !update_cached_record(*this, found);
   }
 
   // The removal may be lost in transit, which would leave the key locked until the lease expires.
@@ -152,10 +156,11 @@ bool HeldEntry::send_release() {
 bool HeldEntry::may_send_release() {
   // The binary protocol responds to a failed command, and nobody would read that response.
   if (lock->cluster->options().protocol != Protocol::text) return false;
-  const bool knows_record = !is_reclaiming.load() && is_alone() && cas.id != 0;
-  if (!knows_record) return false;
+  const bool is_known_sole_holder = !is_reclaiming.load() && is_alone() && cas.id != 0;
+  if (!is_known_sole_holder) return false;
 
-  // Only the response shows whether another client took the key while our lease had lapsed.
+  // If our lease has expired, another client may have taken the lock, and we need the response to
+  // report that.
   if (has_lapsed()) return false;
 
   // If there may be a waiter, we need the response to know which waiter to notify.
@@ -204,8 +209,9 @@ void HeldEntry::remove_async() noexcept {
 }
 
 void HeldEntry::note_hold() const {
-  // To waiters, the lock also appears held during the acquire and release requests. The first term
-  // includes the acquire, and the second estimates the release as equally long.
+  // To waiters, the lock also appears held while the acquire and release requests are in flight.
+  // The time since `began` already includes the acquire. The release is assumed to take as long as
+  // the acquire did, so that duration is added once more.
   const auto hold = (Clock::now() - began) + (since - began);
   lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
 }
@@ -216,7 +222,7 @@ void release_together(std::span<HeldEntry* const> entries,
   remove_together(entries, outcomes);
 }
 
-// A grant that has not become a lease yet
+// Members of Granted
 
 FencingToken Granted::agreed_token() const {
   const Entry* const entry = record.find(acquisition_id);

@@ -1,4 +1,5 @@
-// The servers at which a key must be locked: two while the server list changes, else one.
+// Tracks a key's home servers, which are the servers that store its lock. A key normally has one.
+// While the server list changes, it may have two, one from each list, and is locked at both.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +14,7 @@
 
 namespace memcachedlock::detail {
 
-/// A home server at which a lock is held.
+/// A server at which a lock is held, together with that server's metadata.
 class HomeServer {
  public:
   /// `metadata` is the server metadata (`^server`) as it was when the lock was acquired.
@@ -33,14 +34,16 @@ class HomeServer {
   std::shared_ptr<const ServerMetadata> metadata_;
 };
 
-/// The fencing token that a named owner has at one home server, and keeps at the other one.
+/// The fencing token that a named owner got at the first of the two servers that store its key
+/// during a server list change. The owner keeps this token at the second server.
 struct InheritedToken {
   FencingToken token{};
   Clock::time_point until{};  ///< when the lease at the first server ends
 };
 
-/// The home servers of a key. An acquire learns them from the metadata (`^server`) of each server
-/// that it contacts, so clients with different server lists cannot hold a lock at the same time.
+/// Determines the servers at which a key must be locked. They are derived from the server lists
+/// stored in memcached (the `^server` item), not just from the client's own list, so that clients
+/// with different lists cannot hold a lock at the same time.
 class HomeServers {
  public:
   explicit HomeServers(const RoutedLock& lock) : lock_(lock) {}
@@ -50,21 +53,23 @@ class HomeServers {
   /// the owner gets a new one here.
   void set_first(HomeServer first, std::uint64_t floor, InheritedToken fence);
   [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
-  /// Whether this server's metadata, `versioned`, shows that it is an alias of the first home
-  /// server.
-  [[nodiscard]] bool is_first(const std::optional<VersionedMetadata>& versioned) const;
+  /// Whether this server is the same memcached instance as the server at which the key is already
+  /// held. `server_metadata` is this server's metadata.
+  [[nodiscard]] bool is_same_as_first_server(
+      const std::optional<VersionedMetadata>& server_metadata) const;
 
   /// Whether the key must be locked at another server, in addition to this one or instead.
-  [[nodiscard]] bool needs_other_server(const VersionedMetadata& versioned) const;
-  /// Whether a lock at this second server is invalid, because the server list has changed again.
-  [[nodiscard]] bool is_second_outdated(const VersionedMetadata& versioned) const;
+  [[nodiscard]] bool needs_other_server(const VersionedMetadata& server_metadata) const;
+  /// For a key that is already held at another server, whether the server list has changed again so
+  /// that these two servers are no longer the right pair.
+  [[nodiscard]] bool is_second_server_outdated(const VersionedMetadata& server_metadata) const;
   [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
   /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
-  /// so that tokens from the new home server are higher than all tokens from the old one.
+  /// so that tokens from the key's new server are higher than all tokens from its old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
-  /// Returns the token inherited from the first home server, if there is one and the lease there is
-  /// still valid, or else `local_token`. Once that lease has expired, another client may have
-  /// held the lock with a higher token.
+  /// Returns the token from the server at which the key was locked first, if there is one and the
+  /// lease there is still valid, or else `local_token`. Once that lease has expired, another client
+  /// may have held the lock with a higher token.
   [[nodiscard]] FencingToken inherited_token_or(FencingToken local_token) const {
     return fence_.token && Clock::now() < fence_.until ? fence_.token : local_token;
   }

@@ -10,24 +10,26 @@ void HomeServers::set_first(HomeServer first, std::uint64_t floor, InheritedToke
   fence_ = fence;
 }
 
-bool HomeServers::is_first(const std::optional<VersionedMetadata>& versioned) const {
-  return first_ && versioned && versioned->parsed && versioned->parsed->id == first_->metadata().id;
+bool HomeServers::is_same_as_first_server(
+    const std::optional<VersionedMetadata>& server_metadata) const {
+  return first_ && server_metadata && server_metadata->parsed &&
+         server_metadata->parsed->id == first_->metadata().id;
 }
 
 Placement HomeServers::placement(const ServerMetadata& metadata) const {
   return placement_of(lock_->cluster->membership_tracker(), metadata, lock_.server(), lock_->key);
 }
 
-bool HomeServers::needs_other_server(const VersionedMetadata& versioned) const {
-  if (!versioned.parsed || !versioned.parsed->confirmed || first_) return false;
-  return !placement(*versioned.parsed).is_only_this_server();
+bool HomeServers::needs_other_server(const VersionedMetadata& server_metadata) const {
+  if (!server_metadata.parsed || !server_metadata.parsed->confirmed || first_) return false;
+  return !placement(*server_metadata.parsed).is_only_this_server();
 }
 
-bool HomeServers::is_second_outdated(const VersionedMetadata& versioned) const {
-  if (!first_ || !versioned.parsed || !versioned.parsed->confirmed) return false;
-  const Placement placement = this->placement(*versioned.parsed);
-  // This is the key's old home server in a later server list change, so fencing tokens must now
-  // come from the new home server instead of this one.
+bool HomeServers::is_second_server_outdated(const VersionedMetadata& server_metadata) const {
+  if (!first_ || !server_metadata.parsed || !server_metadata.parsed->confirmed) return false;
+  const Placement placement = this->placement(*server_metadata.parsed);
+  // Another server list change has begun, and it moves the key away from this server. Fencing
+  // tokens must now come from the key's next server.
   if (placement.includes_this_server && placement.next_home != nullptr) return true;
   const auto is_missing = [&](const Server* server) {
     return server != nullptr && !first_->is(*server);

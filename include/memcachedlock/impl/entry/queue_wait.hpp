@@ -16,8 +16,9 @@
 
 namespace memcachedlock::detail {
 
-/// Tracks how long a waiter's entry is safe from removal by other clients, which limits how long
-/// the waiter may rely on a grant notification without confirming it.
+/// The state of one waiter in a lock's queue in memcached. It tracks how long the waiter's entry is
+/// safe from removal by other clients. That time limits how long a notified waiter may use the lock
+/// before it acknowledges the grant.
 ///
 /// Used by one thread at a time.
 class QueueWait {
@@ -37,7 +38,7 @@ class QueueWait {
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_; }
   /// Call this before refreshing the queue entry. Returns how long the refreshed entry should stay
   /// valid.
-  [[nodiscard]] std::chrono::milliseconds prolong();
+  [[nodiscard]] std::chrono::milliseconds lengthen_for_refresh();
 
   /// Records a poll in which `found` showed our entry still waiting.
   void note(const Record& found, const Entry& our_entry, const Response& response,
@@ -58,11 +59,12 @@ class QueueWait {
     std::chrono::milliseconds length{0};
     Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
   };
-  /// Returns the short lease that `grant` provides. Returns nothing if the waiter must confirm
-  /// first, for example because less than half of that lease remains or the server metadata may
-  /// have changed.
-  [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& our_entry,
-                                              std::chrono::milliseconds requested_lease) const;
+  /// Returns the short lease that `grant` provides. Returns nothing if the waiter must first
+  /// acknowledge the grant in memcached, for example because less than half of that lease remains
+  /// or the server metadata may have changed.
+  [[nodiscard]] std::optional<Lease> lease_from_notification(
+      const GrantNotice& grant, const Entry& our_entry,
+      std::chrono::milliseconds requested_lease) const;
   /// Returns the server metadata as it was first read during this wait.
   [[nodiscard]] const std::optional<VersionedMetadata>& metadata() const noexcept {
     return metadata_;
@@ -77,8 +79,9 @@ class QueueWait {
   Clock::time_point until_{};        // other clients do not remove the entry before this time
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
-  bool is_reachable_ = false;
-  bool item_lasts_ = false;  // the item outlives the last poll by `confirmation_grace` or more
+  bool has_notify_address_ = false;
+  bool item_outlives_grace_period_ =
+      false;  // the item outlives the last poll by `confirmation_grace` or more
   bool knows_of_grant_ = false;
   std::chrono::milliseconds length_{0};
 };

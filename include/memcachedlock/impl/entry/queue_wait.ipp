@@ -26,13 +26,13 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   polled_ = until_ = {};
   metadata_.reset();
   incarnation_ = 0;
-  is_reachable_ = item_lasts_ = knows_of_grant_ = false;
+  has_notify_address_ = item_outlives_grace_period_ = knows_of_grant_ = false;
   length_ = std::max(lock_->options.timeout, min_wait);
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
   return length_;
 }
 
-milliseconds QueueWait::prolong() {
+milliseconds QueueWait::lengthen_for_refresh() {
   length_ = std::max(lock_->options.timeout, min_refreshed_wait);
   return length_;
 }
@@ -40,9 +40,9 @@ milliseconds QueueWait::prolong() {
 void QueueWait::note(const Record& found, const Entry& our_entry, const Response& response,
                      const EntryWriter::LastWrite& written) {
   polled_ = response.sent_at;
-  item_lasts_ =
+  item_outlives_grace_period_ =
       found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(confirmation_grace);
-  is_reachable_ = our_entry.notify_address != "-";
+  has_notify_address_ = our_entry.notify_address != "-";
   if (our_entry.end == 0) {
     until_ = Clock::time_point::max();
   } else if (our_entry.end >= written.end && our_entry.count >= written.count) {
@@ -54,30 +54,32 @@ void QueueWait::note(const Record& found, const Entry& our_entry, const Response
 }
 
 bool QueueWait::is_notifiable() const {
-  return is_reachable_ && lock_.server().notifier().socket().is_trusted();
+  return has_notify_address_ && lock_.server().notifier().socket().is_trusted();
 }
 
 std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant,
-                                                    const Entry& our_entry,
-                                                    milliseconds requested_lease) const {
+std::optional<QueueWait::Lease> QueueWait::lease_from_notification(
+    const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
   const milliseconds longest = std::min(confirmation_grace, requested_lease);
-  // An entry adopted from another thread has that thread's LEASE_MS. If that is shorter than our
-  // short lease, other waiters could remove the entry while we still rely on it.
+  // An entry that we took over from another thread still stores that thread's lease duration. If it
+  // is shorter than the lease computed here, other waiters could remove the entry while we rely on
+  // it.
   if (our_entry.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);
   // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
-  if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_metadata) return std::nullopt;
+  if (end - Clock::now() < longest / 2 || !item_outlives_grace_period_ || !is_same_metadata)
+    return std::nullopt;
   Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
-  // The notification's CAS id is valid on connections older than our entry, because such a
-  // connection proves that the server has not restarted since. If the record has other entries, the
-  // minimum time point makes the id unusable on every connection.
+  // CAS ids repeat after a restart, so one may be used only on a connection that was opened before
+  // `sent_at`. A connection that is older than our entry proves that the server has not restarted
+  // since. If the record has other entries, use the minimum time, which rules out every connection,
+  // so that our partial copy of the record can never overwrite the real one.
   const auto sent_at = grant.alone ? enqueued_at_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;

@@ -20,34 +20,34 @@ struct ReleasedId {
 
 /// A ring buffer of the most recently released ids. The hashes are in a separate array, which is
 /// fast to scan.
-struct Ring {
+struct ReleasedIdRing {
   static constexpr std::size_t size = 2'048;
-  std::size_t noted MCL_GUARDED_BY(atfork_mutex) = 0;
+  std::size_t total_added MCL_GUARDED_BY(atfork_mutex) = 0;
   std::array<std::size_t, size> hashes MCL_GUARDED_BY(atfork_mutex);
   std::array<ReleasedId, size> ids MCL_GUARDED_BY(atfork_mutex);
 };
-constinit LazyInstance<Ring> released_ids;
+constinit LazyInstance<ReleasedIdRing> released_ids;
 
 }  // namespace
 
 void prepare_released_ids() { released_ids.make(); }
 
 void note_released(std::string_view acquisition_id) noexcept {
-  Ring* const ring = released_ids.find();
+  ReleasedIdRing* const ring = released_ids.find();
   if (ring == nullptr) return;
   const MutexLock lock(atfork_mutex);
-  const std::size_t slot = ring->noted++ % Ring::size;
+  const std::size_t slot = ring->total_added++ % ReleasedIdRing::size;
   ring->hashes[slot] = std::hash<std::string_view>{}(acquisition_id);
   ReleasedId& released = ring->ids[slot];
   released.size = acquisition_id.copy(released.text.data(), released.text.size());
 }
 
 bool was_released(std::string_view acquisition_id) noexcept {
-  const Ring* const ring = released_ids.find();
+  const ReleasedIdRing* const ring = released_ids.find();
   if (ring == nullptr) return false;
   const std::size_t hash = std::hash<std::string_view>{}(acquisition_id);
   const MutexLock lock(atfork_mutex);
-  for (std::size_t slot = 0; slot < std::min(ring->noted, Ring::size); ++slot) {
+  for (std::size_t slot = 0; slot < std::min(ring->total_added, ReleasedIdRing::size); ++slot) {
     if (ring->hashes[slot] != hash) continue;
     const ReleasedId& released = ring->ids[slot];
     if (acquisition_id == std::string_view(released.text.data(), released.size)) return true;

@@ -21,21 +21,22 @@ constexpr int max_contended_attempts = 1'000;
 /// Which request a removal tries first.
 enum class RemoveBy {
   deletion_first,  ///< deletes the item if the caller's record has no other entry
-  append           ///< appends `-ID` at once, because the caller's CAS id is probably stale
+  append           ///< appends a removal operation, because the caller's CAS id is probably stale
 };
 
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, the item
 /// is deleted. Otherwise the lock may pass to the next waiter. `record` and `cas` are the caller's
 /// last view of the item, and may be stale.
 ///
-/// If the entry is missing after a request whose effect is unknown, the outcome is `released` as
-/// long as the server is still in `cache_generation`, and `lost` otherwise.
+/// If the entry is missing after a request whose effect is unknown, that request is assumed to have
+/// removed it, and the outcome is `released`. The outcome is `lost` instead if the server was
+/// restarted or flushed since `cache_generation` was recorded.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});
 
-/// Removes another process's entry if its COUNT still equals `count`. Returns true if the record
-/// exists and no longer contains the entry.
+/// Removes another process's entry, unless that entry was renewed since the caller saw it with this
+/// `count`. Returns true if the record exists and no longer contains the entry.
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
                           std::uint64_t count);
 

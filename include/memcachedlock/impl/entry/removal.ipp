@@ -1,5 +1,6 @@
-// The requests of a release. Remover::run() deletes the item if the holder is alone. Otherwise it
-// appends `-ID`, and notifies the waiter that now holds the lock.
+// The requests that release a lock. The item is deleted if it has no other holder or waiter.
+// Otherwise, a removal operation is appended to it, and the waiter that now holds the lock is
+// notified.
 #include "removal.hpp"
 
 #include <optional>
@@ -21,10 +22,10 @@ Snapshot append(Server& server, const Key& key, std::string log_ops) {
 
 /// The state of one remove_entry() call. Each step returns the outcome, or nothing if the entry is
 /// still in the record.
-class Remover {
+class EntryRemover {
  public:
-  Remover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
-          Cas cas, const CacheGeneration& cache_generation)
+  EntryRemover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
+               Cas cas, const CacheGeneration& cache_generation)
       : server_(server),
         key_(key),
         id_(acquisition_id),
@@ -40,11 +41,11 @@ class Remover {
         const std::uint64_t tried_id = cas_.id;
         if (const auto outcome = delete_item()) return *outcome;
 
-        // A CAS id cannot be used on a connection that was opened after the id was read. If the
-        // deletion keeps failing with the same id, no older connection is available, so fall back
-        // to an append, which needs no CAS id.
-        const bool is_stuck = cas_.id == tried_id && tries > 1;
-        if (is_alone() && !is_stuck) continue;
+        // CAS ids repeat after a restart, so one is never sent on a connection that was opened
+        // after the id was read. If the deletion keeps failing although the id is unchanged, only
+        // such newer connections are available. Fall back to an append, which needs no CAS id.
+        const bool is_cas_id_unusable = cas_.id == tried_id && tries > 1;
+        if (is_alone() && !is_cas_id_unusable) continue;
       }
 
       if (const auto outcome = leave_by_append()) return *outcome;
@@ -97,8 +98,9 @@ class Remover {
     server_.notifier().notify_holders(*found, snapshot);
     clean_up_record(server_, key_, *found, cas_);
 
-    // Our `-ID` op is missing from the log if another client has rewritten the record since, or
-    // after a flush. The log then cannot tell whether that op removed the entry.
+    // The log normally shows whether our removal operation found the entry. If the operation is
+    // missing from the log (after a rewrite or a flush) or was sent twice, we only know that it may
+    // have removed the entry.
     const bool shows_our_op = found->was_present.has_value();
     if (shows_our_op && *found->was_present) return Release::released;
     if (snapshot.was_resent || !shows_our_op) may_have_removed_ = true;
@@ -155,7 +157,8 @@ void clean_up_record(Server& server, const Key& key, const Record& found, const 
                             .record = is_empty ? nullptr : &compacted,
                             .lifetime = unchanged_lifetime(compacted),
                             .cas = cas};
-  // A `cas` with a reply costs less, but needs a connection to itself.
+  // A direct `cas` is cheaper, but needs a connection to itself. While all connections are in use,
+  // send a request that can be batched with those of other threads instead.
   if (server.is_busy()) return (void)server.write_and_read(write);
   (void)server.compare_and_swap(key, write.record, write.lifetime, cas);
 }
@@ -163,7 +166,7 @@ void clean_up_record(Server& server, const Key& key, const Record& found, const 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method,
                      const CacheGeneration& cache_generation) {
-  return Remover(server, key, acquisition_id, record, cas, cache_generation).run(method);
+  return EntryRemover(server, key, acquisition_id, record, cas, cache_generation).run(method);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,

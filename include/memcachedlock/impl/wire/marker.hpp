@@ -1,5 +1,6 @@
-// Markers and wait edges: small auxiliary items for data that does not fit into the server metadata
-// or the records, whose formats cannot be extended.
+// Small auxiliary memcached items. A marker stores a fact about a server that does not fit into the
+// server's metadata item, whose format cannot be extended. A wait edge stores which lock a holder
+// is waiting for, so that deadlocks can be detected.
 #pragma once
 
 #include <cstdint>
@@ -14,16 +15,16 @@ constexpr std::string_view granted_marker_name = "^granted";
 constexpr std::string_view earlier_marker_name = "^earlier";
 constexpr std::string_view unconfirmed_marker_name = "^doubt";
 
-/// Returns the text that a client appends to `^granted` before its first lock under the metadata
-/// with this `id`.
+/// Returns the text that a client appends to the `^granted` item to record that the server has
+/// granted a lock since its last restart or flush. `id` is the current ServerMetadata::id.
 [[nodiscard]] std::string granted_marker_entry(std::uint64_t id);
-/// Returns whether the value of `^granted` contains the entry for `id`, or is the `1` that earlier
-/// versions write. The id must be compared because an append delayed past a flush can leave an
-/// entry for older metadata.
+/// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
+/// the server's metadata had this `id`. Earlier library versions write `1`, which matches any id.
+/// The ids are compared because an append that was delayed past a flush can leave an outdated id.
 [[nodiscard]] bool shows_grant(std::string_view value, std::uint64_t id);
 
-/// The value of the `^earlier` and `^doubt` markers: `mcl-note1 SUBJECT NUMBER`. server/markers.hpp
-/// explains the fields for each.
+/// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. The
+/// meaning of the two numbers depends on the marker, and is described in server/markers.hpp.
 struct MarkerValue {
   std::uint64_t subject = 0;  ///< The id or CAS id of the metadata that the marker refers to.
   std::uint64_t number = 0;

@@ -10,8 +10,8 @@
 
 namespace memcachedlock::detail {
 
-/// The state that a process read back after granting the lock to a waiter. It lets the waiter take
-/// the lock without a request of its own.
+/// Tells a waiter that it now holds the lock. The notice carries what the sender has just read from
+/// memcached, so that the waiter does not have to read it again.
 struct GrantNotice {
   std::string record;  ///< An encoded record with only the waiter's own entry.
   std::uint64_t cas = 0;
@@ -21,7 +21,8 @@ struct GrantNotice {
   bool by_datagram = false;  ///< Whether the notice came from another process.
 };
 
-/// `mcl-grant1 ID SERVER_ID ITEM_CAS CAS alone|others RECORD`
+/// The datagram that delivers a GrantNotice to the waiter with this acquisition id. Its format is
+/// `mcl-grant1 ID SERVER_ID ITEM_CAS CAS alone|others RECORD`.
 struct GrantMessage {
   /// The maximum datagram size in bytes, chosen to avoid IP fragmentation.
   static constexpr std::size_t max_size = 1'200;
@@ -31,8 +32,9 @@ struct GrantMessage {
 
   [[nodiscard]] static std::string encode(std::string_view acquisition_id,
                                           const GrantNotice& grant);
-  /// Returns nothing unless the acquisition id begins with `process` (process_random_id()). Any
-  /// host can send a datagram, so this prefix is compared first, and in constant time.
+  /// Parses a datagram. Returns nothing unless its acquisition id begins with `process`, the secret
+  /// random id of this process. Any host can send a datagram, so that prefix is compared first, and
+  /// in constant time so that the timing does not reveal it.
   [[nodiscard]] static std::optional<GrantMessage> decode(std::string_view text,
                                                           std::string_view process);
 };

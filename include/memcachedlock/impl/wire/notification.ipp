@@ -24,7 +24,8 @@ bool constant_time_equals(std::string_view one, std::string_view other) {
 
 /// Returns the text after the heading, or an empty view unless that text begins with an acquisition
 /// id of `process`.
-std::string_view body(std::string_view text, std::string_view heading, std::string_view process) {
+std::string_view authenticated_payload(std::string_view text, std::string_view heading,
+                                       std::string_view process) {
   if (text.size() > GrantMessage::max_size || text.size() < heading.size() + process.size())
     return {};
   if (!constant_time_equals(process, text.substr(heading.size(), process.size()))) return {};
@@ -40,7 +41,7 @@ std::string GrantMessage::encode(std::string_view acquisition_id, const GrantNot
 }
 
 std::optional<GrantMessage> GrantMessage::decode(std::string_view text, std::string_view process) {
-  text = body(text, grant_heading, process);
+  text = authenticated_payload(text, grant_heading, process);
   if (text.empty()) return std::nullopt;
   GrantMessage message;
   message.acquisition_id = next_word(text);
@@ -64,7 +65,7 @@ std::string QueueMessage::encode(std::string_view acquisition_id) {
 
 std::optional<std::string_view> QueueMessage::decode(std::string_view text,
                                                      std::string_view process) {
-  const std::string_view acquisition_id = body(text, queue_heading, process);
+  const std::string_view acquisition_id = authenticated_payload(text, queue_heading, process);
   if (acquisition_id.empty()) return std::nullopt;
   return acquisition_id;
 }

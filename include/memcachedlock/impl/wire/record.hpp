@@ -12,10 +12,14 @@
 // holder cannot affect a later one. Any client may also rewrite the record with `cas`, which fails
 // if another client has written since the record was read.
 //
-// Two deadlines limit a lock, both by the server's clock. Each entry has an END, after which other
-// clients remove it. The item has an EXPIRY, at which memcached drops all entries. An op can
-// postpone an END, but only a rewrite can postpone EXPIRY. PROTOCOL.md, "The record", describes the
-// full format.
+// Two deadlines limit a lock, both by the server's clock. Each entry (a holder or a waiter) has an
+// expiry time, the field END, after which other clients remove it. The item has its own expiry
+// time, the field EXPIRY, at which memcached drops all entries. An op can postpone an END, but only
+// a rewrite can postpone EXPIRY.
+//
+// A waiter that is granted the lock confirms the grant: it writes to its entry to acknowledge that
+// it got the lock. A named owner is an owner that several processes share, and its members are the
+// entries of those processes. PROTOCOL.md, "The record", describes the full format.
 #pragma once
 
 #include <algorithm>
@@ -59,7 +63,8 @@ constexpr std::size_t max_record_entries = 1'000;
   return capacity == unlimited ? 0 : static_cast<int>(capacity);
 }
 
-/// Follows HOST:PID:THREAD in the entries of a MajorityLock.
+/// The character that marks an entry as belonging to a MajorityLock. It is appended to the host,
+/// process and thread in Entry::who.
 constexpr char majority_flag = '!';
 
 /// A holder or a waiter, encoded as
@@ -70,48 +75,53 @@ template <class Text>
 struct BasicEntry {
   Text acquisition_id;
   Capacity capacity = exclusive;
-  /// LEASE_MS: how long waiters let a bounded entry hold the lock without a renewal.
+  /// LEASE_MS: the lease duration. If is_bounded(), waiters remove a holder that has not renewed
+  /// its lease for this long.
   std::chrono::milliseconds lease{0};
   /// END: when the lease or the wait expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t end = 0;
-  /// COUNT: incremented by each renewal, confirmation and reservation.
+  /// COUNT: a version number, which other clients watch to see that the entry is alive. It is
+  /// incremented when the entry is renewed, acknowledges that it got the lock, or is reserved.
   std::uint64_t count = 0;
   /// SINCE_MS: the Unix time at which the entry began to wait or to hold, or 0 if unknown.
   std::chrono::milliseconds since{0};
   /// Where to send notifications. See NotificationSocket::address().
   Text notify_address = "-";
-  /// OWNER@HOST:PID:THREAD, where OWNER is OwnerId::word() for a named owner and `-` otherwise.
+  /// Identifies the client as `OWNER@HOST:PID:THREAD`. OWNER is the encoded name of an owner that
+  /// several processes share (OwnerId::word()), or `-` if the owner has no name.
   Text who;
-  /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
-  /// or has confirmed its grant.
+  /// Whether the client has acknowledged that it holds the lock, or got the lock without waiting.
+  /// If so, `end` is when its lease expires. Otherwise, `end` is when its wait expires.
   bool confirmed = false;
   /// Whether the lock is reserved for the entry's owner, which is not currently using it.
   bool reserved = false;
-  /// The fencing token that all members of a named owner share. Other entries have {0, 0}, unless
-  /// their token was recorded for inspect().
+  /// The fencing token that all processes of a named owner share. It is {0, 0} if the owner has no
+  /// name, unless the token was stored so that inspect() can show it.
   FencingToken fence{};
-  /// Whether END is encoded with a leading zero. See is_bounded().
+  /// Whether the entry's last write promised a lease no longer than `lease` (see is_bounded()). The
+  /// flag is encoded as a leading zero in the expiry time.
   bool has_bounded_flag = false;
 
   /// Returns whether the entry's current lease or reservation is known to be no longer than
-  /// `lease`. Waiters may then time the entry with their own clocks instead of waiting for the
-  /// coarse `end`. For example, if A holds with a `lease` of 1 s and B sees A's `count` unchanged
-  /// for 1 s, B removes A. If A extends its lease to an hour, it writes END without the leading
-  /// zero, and B waits for that END.
+  /// `lease`. Waiters may then measure the lease with their own clocks, instead of waiting for
+  /// `end`, which has a resolution of one second. For example, if A holds with a `lease` of 1 s and
+  /// B sees A's `count` unchanged for 1 s, B removes A. If A extends its lease to an hour, it
+  /// clears `has_bounded_flag`, and B waits until `end`.
   [[nodiscard]] bool is_bounded() const { return count == 0 || has_bounded_flag; }
-  /// Returns whether a lease of this length is safe from removal by waiters that time the entry.
+  /// Returns whether the holder can rely on a lease of `length`. It cannot if waiters would remove
+  /// the entry earlier, because they take the shorter `lease` field as its limit.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
     return !is_bounded() || length <= lease;
   }
   [[nodiscard]] std::string_view owner() const {
     return std::string_view(who).substr(0, who.find('@'));
   }
-  /// HOST:PID:THREAD
+  /// Returns the `HOST:PID:THREAD` part of `who`.
   [[nodiscard]] std::string_view label() const {
     const auto at = who.find('@');
     if (at == Text::npos) return {};
     const auto rest = std::string_view(who).substr(at + 1);
-    // The key's name may follow, see name_suffix().
+    // Cut off the optional suffixes: the majority flag, and the key's name after a slash.
     return rest.substr(0, std::min(rest.find(majority_flag), rest.find('/')));
   }
   [[nodiscard]] bool needs_majority() const {
@@ -154,8 +164,8 @@ using Entry = BasicEntry<std::string>;
 /// - or the shared entries up to the first that is not shared;
 /// - or the first N entries with N slots.
 ///
-/// Members of one named owner in one mode are adjacent, and count as one entry. A leading zero of
-/// END marks a lease that is no longer than the entry's LEASE_MS.
+/// Entries that have the same named owner and lock mode are adjacent, and count as one entry. A
+/// leading zero in END promises that the lease is no longer than the entry's LEASE_MS.
 ///
 /// An op for an unknown ID has no effect. Ops are added with memcached's `append`, so they never
 /// conflict, and all clients that read a log agree on its holders. `cas` rewrites the whole record,
@@ -165,12 +175,14 @@ struct Record {
 
   /// EXPIRY: when the item expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t expiry = 0;
-  /// Holders first, then waiters, in their order. Members of one named owner are adjacent.
+  /// The holders, followed by the waiters in FIFO order. Entries with the same named owner are
+  /// adjacent.
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t op_count = 0;  ///< The number of ops in the parsed log, or 0 if none was parsed.
-  /// Whether the entry that was passed to parse() as `removed_id` was still in the record when a
-  /// `-ID` op for it was applied. Empty if the log has no such op, for example after compaction.
+  /// Tells a releasing client whether it still held the lock: true if the entry `removed_id` (see
+  /// parse()) was still in the record when the operation that releases it was applied. Empty if the
+  /// log does not contain that operation, for example because the log was compacted.
   std::optional<bool> was_present;
 
   /// Returns the compacted log for these entries.
@@ -195,8 +207,9 @@ struct Record {
     return find(acquisition_id) != nullptr;
   }
   [[nodiscard]] bool holds(std::string_view acquisition_id) const;
-  /// Returns whether the item lasts until the END of `entry`. A record without EXPIRY does not show
-  /// that, so it qualifies only if the caller's own write has set the item's expiration time.
+  /// Returns whether memcached keeps the item at least until `entry` expires. If the record does
+  /// not state its own expiry time, that is known only if the caller's write has just set the
+  /// item's TTL, which `was_written_with_expiry` indicates.
   [[nodiscard]] bool outlasts(const Entry& entry, bool was_written_with_expiry) const noexcept {
     return expiry != 0 ? entry.end <= expiry : was_written_with_expiry;
   }
@@ -209,8 +222,8 @@ struct Record {
   /// Returns the number of waiters ahead of this entry, or nothing if it is not a waiter.
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
   [[nodiscard]] std::size_t waiters() const { return entries.size() - holders(); }
-  /// Returns the number of ops beyond those needed for the current entries and their fencing
-  /// tokens.
+  /// Returns how many log operations a compaction would remove. Only one operation per entry and
+  /// one per fencing token are needed.
   [[nodiscard]] std::size_t obsolete_ops() const;
   [[nodiscard]] std::size_t obsolete_ops_allowed() const {
     return std::max(max_obsolete_ops, entries.size() / 2);
@@ -220,20 +233,21 @@ struct Record {
   void remove(std::string_view acquisition_id);
 };
 
-/// A log that is parsed once and shared by many threads, each of which may need `was_present` for a
-/// different entry.
+/// A record that is parsed once and shared by many threads. Each thread may need to know whether a
+/// different entry was still present when it was released, so that is stored for all entries.
 struct ParsedLog {
   explicit ParsedLog(std::string_view text);
   /// Returns what Record::parse() would.
   [[nodiscard]] std::optional<Record> record_for(std::string_view removed_id) const;
 
-  /// Record::was_present for the ID of each `-ID` op in the log.
+  /// For each acquisition id that the log releases, whether its entry was still present at that
+  /// point.
   std::map<std::string, bool, std::less<>> was_present;
   std::optional<Record> record;
 };
 
-/// Placeholders for END and NOTIFY_ADDRESS in ops that are built in advance. The real values are
-/// known only when the op is sent.
+/// Placeholders for an entry's expiry time and notification address in log operations that are
+/// built in advance. The real values are known only when the operation is sent.
 constexpr std::int64_t end_filled_at_send = -1;
 constexpr std::string_view address_filled_at_send = "\x02";
 /// Replaces the placeholders.

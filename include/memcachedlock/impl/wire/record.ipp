@@ -57,7 +57,8 @@ bool take_number(std::string_view& text, std::uint64_t max_value, std::uint64_t&
   return true;
 }
 
-/// Consumes the next field as an END. Returns false if it is invalid.
+/// Consumes the next field as an entry's expiry time, in which a leading zero sets
+/// `has_bounded_flag`. Returns false if the field is invalid.
 bool take_end(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
   has_bounded_flag = text.size() > 1 && text[0] == '0' && text[1] != ':';
   return take_number(text, max_unix_seconds, end);
@@ -125,7 +126,7 @@ bool parse_entry(std::string_view text, EntryView& entry) {
          entry.who.find('@') <= max_owner_length && entry.who.front() != '@';
 }
 
-bool parse_hold(std::string_view text, HoldStatistics& hold) {
+bool parse_hold_statistics(std::string_view text, HoldStatistics& hold) {
   constexpr auto longest = static_cast<std::uint64_t>(HoldStatistics::longest.count());
   std::uint64_t typical = 0;
   std::uint64_t deviation = 0;
@@ -147,8 +148,8 @@ bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text
   return other.who.compare(0, owner, one.who, 0, owner) == 0;
 }
 
-/// Returns the index for a new entry: after the other members of its owner, or at the end if there
-/// are none.
+/// Returns the index at which to insert a new entry: after the other entries with the same named
+/// owner and mode, or at the end if there are none.
 std::size_t insert_position(const std::vector<EntryView>& entries, const EntryView& entry) {
   if (entry.who.front() == '-') return entries.size();
   std::size_t index = 0;
@@ -157,29 +158,31 @@ std::size_t insert_position(const std::vector<EntryView>& entries, const EntryVi
   return index;
 }
 
-/// Gives the fencing token of `from` to the members of its owner that have none.
-void share_fence(std::vector<EntryView>& entries, const EntryView& from) {
+/// Copies the fencing token of `from` to each entry that has the same named owner and mode, and no
+/// token yet.
+void share_token_within_owner(std::vector<EntryView>& entries, const EntryView& from) {
   const FencingToken fence = from.fence;
   for (EntryView& entry : entries) {
     if (!entry.fence && have_same_owner_and_mode(entry, from)) entry.fence = fence;
   }
 }
 
-struct Holders {
+struct HolderCount {
   std::size_t entries = 0;
-  Capacity units = 0;  ///< members of one named owner count as one
+  /// The number of slots in use. Entries with the same named owner use one slot together.
+  Capacity used_slots = 0;
 };
 
 template <class Text>
-Holders count_holders(const std::vector<BasicEntry<Text>>& entries) {
-  Holders counted;
+HolderCount count_holders(const std::vector<BasicEntry<Text>>& entries) {
+  HolderCount counted;
   for (; counted.entries < entries.size(); ++counted.entries) {
     const auto& entry = entries[counted.entries];
     if (entry.capacity != entries.front().capacity) break;
     if (counted.entries > 0 && have_same_owner_and_mode(entry, entries[counted.entries - 1]))
       continue;
-    if (counted.units == entries.front().capacity) break;
-    ++counted.units;
+    if (counted.used_slots == entries.front().capacity) break;
+    ++counted.used_slots;
   }
   return counted;
 }
@@ -199,8 +202,8 @@ std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_v
 /// The log operations, identified by their first character. The comment on Record describes each.
 enum class LogOp : char {
   join = '?',
-  whole_holder = '+',
-  whole_waiter = '*',
+  compacted_holder = '+',
+  compacted_waiter = '*',
   renew = '=',
   hand_over = '>',
   leave = '-',
@@ -215,7 +218,7 @@ enum class LogOp : char {
 ///
 /// Each handler returns false if its op is malformed. An op for an unknown entry has no effect, so
 /// a delayed op cannot harm another acquisition (PROTOCOL.md, "Invariants").
-class Replay {
+class LogReplayer {
  public:
   [[nodiscard]] bool apply(std::string_view log_op);
   [[nodiscard]] bool includes(std::string_view id) const {
@@ -245,7 +248,7 @@ class Replay {
   void erase(const EntryView& entry) { entries.erase(entries.begin() + (&entry - entries.data())); }
 };
 
-bool Replay::apply(std::string_view log_op) {
+bool LogReplayer::apply(std::string_view log_op) {
   if (log_op.empty()) return false;
   ++op_count;
 
@@ -253,8 +256,8 @@ bool Replay::apply(std::string_view log_op) {
   log_op.remove_prefix(1);
   switch (kind) {
     case LogOp::join:
-    case LogOp::whole_holder:
-    case LogOp::whole_waiter:
+    case LogOp::compacted_holder:
+    case LogOp::compacted_waiter:
       return join(kind, log_op);
     case LogOp::renew:
       return renew(log_op);
@@ -269,39 +272,42 @@ bool Replay::apply(std::string_view log_op) {
     case LogOp::fence:
       return set_fence(log_op);
     case LogOp::hold_time:
-      return parse_hold(log_op, hold);
+      return parse_hold_statistics(log_op, hold);
   }
   return false;
 }
 
-bool Replay::join(LogOp kind, std::string_view text) {
+bool LogReplayer::join(LogOp kind, std::string_view text) {
   EntryView entry;
   if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
   if (includes(entry.acquisition_id)) return true;  // Joining is idempotent.
 
   const std::size_t index = insert_position(entries, entry);
-  const bool joins_its_owner = index > 0 && have_same_owner_and_mode(entries[index - 1], entry);
-  if (joins_its_owner) entry.fence = entries[index - 1].fence;
+  const bool follows_entry_of_same_owner =
+      index > 0 && have_same_owner_and_mode(entries[index - 1], entry);
+  if (follows_entry_of_same_owner) entry.fence = entries[index - 1].fence;
   EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(index), entry);
 
-  // An entry that holds the lock as soon as it joins has no grant to confirm.
-  placed.confirmed = kind == LogOp::whole_holder || (kind == LogOp::join && holds(placed));
+  // Only a waiter has to acknowledge that it got the lock, so an entry that holds the lock as soon
+  // as it joins counts as confirmed.
+  placed.confirmed = kind == LogOp::compacted_holder || (kind == LogOp::join && holds(placed));
   return true;
 }
 
-bool Replay::renew(std::string_view text) {
+bool LogReplayer::renew(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
   if (!take_end(text, end, has_bounded_flag) || !text.empty()) return false;
   if (entry == nullptr) return true;
 
-  // A late renewal must not shorten the lease of a later one, or a minimum lock time (PROTOCOL.md,
-  // "Rules of leases").
+  // Renewals can arrive out of order, so keep the later expiry time. Otherwise a delayed renewal
+  // could shorten a newer lease or a minimum hold time (PROTOCOL.md, "Rules of leases").
   const auto until = static_cast<std::int64_t>(end);
   const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
   entry->end = keeps_later_end ? std::max(entry->end, until) : until;
-  // A late renewal must not make the entry bounded again either (PROTOCOL.md, "Rules of watched
+  // The flag lets waiters remove the holder after `lease` without a renewal. Once a longer lease
+  // has cleared the flag, a delayed renewal must not set it again (PROTOCOL.md, "Rules of watched
   // leases").
   entry->has_bounded_flag = has_bounded_flag && entry->is_bounded();
   ++entry->count;
@@ -309,15 +315,16 @@ bool Replay::renew(std::string_view text) {
 
   if (!entry->confirmed && holds(*entry)) {
     entry->confirmed = true;
-    // The entry was waiting until now, so move `since` to the start of its lease. This is only an
-    // estimate for display, because END is roughly 2 s later than the real end of the lease.
+    // The entry was waiting until now, so move `since` to the start of its lease. The start is
+    // estimated from the stored expiry time, which includes a margin of about 2 s. The estimate is
+    // used only for display.
     const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
     entry->since = std::max(entry->since, began);
   }
   return true;
 }
 
-bool Replay::hand_over(std::string_view text) {
+bool LogReplayer::hand_over(std::string_view text) {
   const std::string_view id = next_field(text);
   EntryView next;
   if (id.empty() || !parse_entry(text, next)) return false;
@@ -335,16 +342,17 @@ bool Replay::hand_over(std::string_view text) {
   return true;
 }
 
-bool Replay::leave(std::string_view text) {
+bool LogReplayer::leave(std::string_view text) {
   const std::string_view id = next_field(text);
   if (id.empty() || !text.empty()) return false;
   if (const EntryView* const entry = find(id)) erase(*entry);
   return true;
 }
 
-/// Removes the entry only if COUNT matches. A higher COUNT means that the entry was renewed after
-/// the removing client found it expired (PROTOCOL.md, "Rules of the queue").
-bool Replay::remove(std::string_view text) {
+/// Applies another client's removal of an expired entry. The removal is ignored if the entry's
+/// `count` has changed, because the entry was then renewed after that client found it expired
+/// (PROTOCOL.md, "Rules of the queue").
+bool LogReplayer::remove(std::string_view text) {
   const EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
   if (!take_number(text, max_number, count) || !text.empty()) return false;
@@ -352,9 +360,10 @@ bool Replay::remove(std::string_view text) {
   return true;
 }
 
-/// Reserves the entry only if COUNT matches. A higher COUNT means that the owner has resumed its
-/// work, and the reservation must not cut that lease short.
-bool Replay::reserve(std::string_view text) {
+/// Turns a held lock into a reservation for the same owner. The operation is ignored if the entry's
+/// `count` has changed, because the owner has then renewed its lease, which the reservation must
+/// not cut short.
+bool LogReplayer::reserve(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
   std::uint64_t end = 0;
@@ -372,8 +381,9 @@ bool Replay::reserve(std::string_view text) {
   return true;
 }
 
-/// The first token wins, so that all members of a named owner agree on it.
-bool Replay::set_fence(std::string_view text) {
+/// Stores a fencing token in an entry that has none. Later tokens are ignored, so that all
+/// processes that share a named owner agree on the first one.
+bool LogReplayer::set_fence(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   FencingToken fence{};
   const bool has_numbers =
@@ -382,18 +392,19 @@ bool Replay::set_fence(std::string_view text) {
   if (entry == nullptr || entry->fence) return true;
 
   entry->fence = fence;
-  if (entry->owner() != "-") share_fence(entries, EntryView(*entry));
+  if (entry->owner() != "-") share_token_within_owner(entries, EntryView(*entry));
   return true;
 }
 
-/// Parses a record, and calls `on_leave(replay, id)` before applying each `-ID` op.
+/// Parses a record. Calls `on_leave(replay, id)` before applying each operation that releases the
+/// lock or leaves the queue.
 template <class OnLeave>
-std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave) {
+std::optional<Record> parse_with_leave_callback(std::string_view text, const OnLeave& on_leave) {
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > max_unix_seconds) return {};
 
-  Replay replay;
+  LogReplayer replay;
   replay.entries.reserve(std::min(text.size() / typical_entry_size + 1, max_entries));
   std::size_t comparisons = 0;
   while (!text.empty()) {
@@ -436,17 +447,19 @@ void Record::encode_into(std::string& text) const {
 
 std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
   std::optional<bool> was_found;
-  auto record = parse_with(text, [&](const Replay& replay, std::string_view id) {
-    if (id == removed_id) was_found = was_found == true || replay.includes(id);
-  });
+  auto record =
+      parse_with_leave_callback(text, [&](const LogReplayer& replay, std::string_view id) {
+        if (id == removed_id) was_found = was_found == true || replay.includes(id);
+      });
   if (record) record->was_present = was_found;
   return record;
 }
 
 ParsedLog::ParsedLog(std::string_view text)
-    : record(parse_with(text, [this](const Replay& replay, std::string_view id) {
-        was_present[std::string(id)] |= replay.includes(id);
-      })) {}
+    : record(
+          parse_with_leave_callback(text, [this](const LogReplayer& replay, std::string_view id) {
+            was_present[std::string(id)] |= replay.includes(id);
+          })) {}
 
 std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
   std::optional<Record> result = record;
@@ -469,8 +482,8 @@ std::size_t Record::holders() const { return count_holders(entries).entries; }
 bool Record::has_room_for(Capacity capacity) const {
   if (entries.empty()) return true;
   if (capacity == exclusive || entries.front().capacity != capacity) return false;
-  const Holders counted = count_holders(entries);
-  return counted.entries == entries.size() && counted.units < capacity;
+  const HolderCount counted = count_holders(entries);
+  return counted.entries == entries.size() && counted.used_slots < capacity;
 }
 
 bool Record::is_held_by(std::string_view owner, Capacity capacity) const {
@@ -535,7 +548,8 @@ void append_entry_op(std::string& text, const Entry& entry) {
 }
 
 void append_whole_entry(std::string& text, const Entry& entry) {
-  // Replaying the reserve op increments COUNT, so a reserved entry is written with COUNT - 1.
+  // A reserved entry is encoded as a normal entry followed by a reserve operation. Parsing that
+  // operation increments `count`, so the entry is written with `count - 1`.
   const bool reserved = entry.reserved && entry.count > 0;
   text += entry.confirmed ? " +" : " *";
   append_entry(text, entry, entry.count - (reserved ? 1 : 0));

@@ -22,21 +22,24 @@ struct StoredServerList {
 /// The server metadata, stored as `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, where
 /// NUMBER is the fencing epoch. During a server list change, the last field is `LIST>LIST@FLOOR`.
 struct ServerMetadata {
-  /// Identifies the cache generation, so it changes when the server is restarted or flushed.
+  /// An id that changes whenever the server is restarted or flushed.
   std::uint64_t id = 0;
   /// The value of FencingToken::epoch for this server's tokens. It never decreases.
   std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};
-  /// The creation time in seconds by the server's clock, rounded up. It is 0 for a server that a
-  /// server list change added, which needs no restart guard.
+  /// When the metadata was created, in seconds by the server's clock and rounded up. It is 0 for a
+  /// server that was added by a server list change, because such a server does not have to wait for
+  /// leases from before a restart to expire.
   std::int64_t created_at = 0;
-  /// The server grants no locks until its metadata is confirmed.
+  /// False while new metadata is still tentative (marked with `?`). Clients acquire no locks at the
+  /// server until one of them has confirmed the metadata.
   bool confirmed = true;
   /// The server list. During a server list change, this is the old list.
   StoredServerList list = {};
   /// The new list during a server list change.
   std::optional<StoredServerList> next = {};
-  /// During a server list change, the minimum fencing epoch for keys that change their home server.
+  /// During a server list change, the minimum fencing epoch for keys that move to another server.
+  /// It keeps their fencing tokens increasing.
   std::uint64_t floor = 0;
 
   friend bool operator==(const ServerMetadata&, const ServerMetadata&) = default;
@@ -56,9 +59,9 @@ struct ServerMetadata {
   static constexpr std::uint64_t max_fencing_epoch = 1ULL << 62U;
 };
 
-/// The item `PREFIX^epoch`, which clients of earlier versions use for fencing tokens and for the
-/// restart guard. Its value is `mcl-epoch1 NUMBER LONGEST_LEASE_MS`, and both fields mirror
-/// ServerMetadata.
+/// The item `PREFIX^epoch`, which earlier versions of this library use for fencing tokens and to
+/// detect restarts. Its value is `mcl-epoch1 NUMBER LONGEST_LEASE_MS`, and both fields are copies
+/// of those in ServerMetadata.
 struct LegacyEpochItem {
   std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};

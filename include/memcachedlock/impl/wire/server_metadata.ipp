@@ -20,13 +20,13 @@ constexpr char floor_separator = '@';
 
 /// Returns whether `c` can appear unescaped in a list. Escaping is needed because a socket path may
 /// contain any character.
-bool is_plain(char c) {
+bool may_appear_unescaped(char c) {
   return c > ' ' && c <= '~' && std::string_view("*?>@%,").find(c) == std::string_view::npos;
 }
 
 void append_escaped(std::string& text, std::string_view entry) {
   for (const char c : entry) {
-    if (is_plain(c)) {
+    if (may_appear_unescaped(c)) {
       text += c;
     } else {
       fmt::format_to(std::back_inserter(text), "%{:02x}", static_cast<unsigned char>(c));
@@ -38,7 +38,7 @@ std::optional<std::string> unescaped(std::string_view text) {
   std::string entry;
   while (!text.empty()) {
     if (text.front() != '%') {
-      if (!is_plain(text.front())) return std::nullopt;
+      if (!may_appear_unescaped(text.front())) return std::nullopt;
       entry += text.front();
       text.remove_prefix(1);
       continue;
@@ -46,7 +46,7 @@ std::optional<std::string> unescaped(std::string_view text) {
     const auto code = parse_number<unsigned char, 16>(text.substr(1, 2));
     if (text.size() < 3 || !code) return std::nullopt;
     const char c = static_cast<char>(*code);
-    if (c == ',' || is_plain(c)) return std::nullopt;
+    if (c == ',' || may_appear_unescaped(c)) return std::nullopt;
     entry += c;
     text.remove_prefix(3);
   }
@@ -69,7 +69,7 @@ void append_list(std::string& text, const StoredServerList& list) {
 std::optional<StoredServerList> parse_list(std::string_view text) {
   if (text.size() > 4 * ServerMetadata::max_list) return std::nullopt;
   StoredServerList list;
-  std::set<std::string> known;
+  std::set<std::string> seen_servers;
   for (;;) {
     const auto comma = text.find(',');
     std::string_view word = text.substr(0, comma);
@@ -77,7 +77,7 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
     if (is_self) word.remove_prefix(1);
     const auto entry = unescaped(word);
     if (!entry || entry->empty() || (is_self && !list.self.empty())) return std::nullopt;
-    if (!known.insert(*entry).second || known.size() > ServerMetadata::max_servers)
+    if (!seen_servers.insert(*entry).second || seen_servers.size() > ServerMetadata::max_servers)
       return std::nullopt;
     if (is_self) list.self = *entry;
     list.text += *entry;
@@ -95,8 +95,9 @@ bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
          *fencing_epoch <= ServerMetadata::max_fencing_epoch;
 }
 
-/// Parses `LIST@FLOOR` into `metadata`. Only confirmed metadata may contain a server list change.
-bool parse_move(std::string_view text, ServerMetadata& metadata) {
+/// Parses the part of the metadata that describes a server list change: the new list, `@`, and the
+/// minimum fencing epoch. Returns false if the text is malformed or the metadata is unconfirmed.
+bool parse_server_list_change(std::string_view text, ServerMetadata& metadata) {
   const auto separator = text.find(floor_separator);
   if (separator == std::string_view::npos || !metadata.confirmed) return false;
 
@@ -149,7 +150,7 @@ std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
   metadata.list = *std::move(list);
 
   const bool is_moving = arrow != std::string_view::npos;
-  if (is_moving && !parse_move(lists.substr(arrow + 1), metadata)) return {};
+  if (is_moving && !parse_server_list_change(lists.substr(arrow + 1), metadata)) return {};
   return metadata;
 }
 
