@@ -1,5 +1,6 @@
-// Runs an operation in background threads, so that the caller never blocks. It serves event loops
-// and the repair of a majority lock's missing replica.
+// Runs an operation in background threads, so that the caller never blocks. It is used for the
+// asynchronous API, and to lock the remaining server of a majority lock that is held at only two of
+// its three servers.
 #pragma once
 
 #include <atomic>
@@ -25,9 +26,11 @@ class BackgroundOperation : public Operation {
   /// Returns whether a step would bypass this server because its circuit breaker is open (see
   /// RoutedLock::is_skipped()).
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
-  /// Constructs `ticket` if this operation must start in order with the others on the same key.
+  /// Constructs `ticket` if this operation must wait for earlier operations on the same key to
+  /// start first (see start_order.hpp).
   virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}
-  /// Replaces all remaining steps when the process exits. May throw the same exceptions as step().
+  /// Called instead of the remaining steps when the process exits. May throw the same exceptions as
+  /// step().
   virtual void finish_at_exit() = 0;
   /// Reports that the operation has finished. `error` is the exception from its last step, if any.
   /// If report() throws, it is called again with a null `error`.
@@ -52,9 +55,9 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   void abandon() noexcept;
 
  private:
-  class Relay;
+  class PoolTask;
 
-  std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
+  std::optional<Scheduler::Times> run(const PoolTask& pool_task) MCL_REQUIRES(mutex_);
   std::optional<Scheduler::Times> plan_next_step(const NextStep& next) MCL_REQUIRES(mutex_);
   void on_stop();
   std::optional<NextStep> take_step() MCL_REQUIRES(mutex_);
@@ -62,12 +65,12 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   /// Schedules the next step in the current pool. Returns false if the process is exiting.
   bool schedule(Scheduler::Times times);
   bool move_to_pool_of(Server& server, Scheduler::Times times) MCL_REQUIRES(mutex_);
-  bool is_current(const Relay& relay);
+  bool is_current(const PoolTask& pool_task);
 
   const unsigned generation_ = process_generation();
   NextStep first_step_{};
   std::atomic<bool> cancelled_{false};
-  std::atomic<bool> forsaken_{false};
+  std::atomic<bool> is_result_unwanted_{false};
   // The thread that is currently running a step, if any.
   std::atomic<std::thread::id> stepping_thread_{};
 
@@ -82,7 +85,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   Mutex pool_mutex_{Mutex::pool};
   std::shared_ptr<Scheduler> pool_ MCL_GUARDED_BY(pool_mutex_);
   // The task that represents the operation in `pool_`.
-  std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(pool_mutex_);
+  std::weak_ptr<PoolTask> pool_task_ MCL_GUARDED_BY(pool_mutex_);
 };
 
 }  // namespace memcachedlock::detail

@@ -18,10 +18,12 @@ std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server
                                  : server.acquire_scheduler().shared_from_this();
 }
 
-/// Lets an idle pool thread receive the grant notifications for the pool's waiting acquires.
-class ReceiveGrants final : public Scheduler::IdleHandler {
+/// Lets an idle pool thread receive the notifications that tell the pool's waiting acquires that
+/// they got their locks.
+class GrantNotificationReceiver final : public Scheduler::IdleHandler {
  public:
-  explicit ReceiveGrants(NotificationSocket& socket) : socket_(socket.shared_from_this()) {}
+  explicit GrantNotificationReceiver(NotificationSocket& socket)
+      : socket_(socket.shared_from_this()) {}
   void wait_until(Clock::time_point until) override { waker_.wait_until(until, socket_.get()); }
   void interrupt() override { waker_.wake(); }
   void poll() override { socket_->receive_now(); }
@@ -33,11 +35,11 @@ class ReceiveGrants final : public Scheduler::IdleHandler {
 
 }  // namespace
 
-/// The scheduler task that represents the operation in one pool. Moving to another pool creates a
-/// new relay, and only the latest relay runs steps.
-class AsyncDriver::Relay final : public Scheduler::Task {
+/// The scheduler task that runs the operation's steps in one thread pool. Moving to another pool
+/// creates a new task, and only the latest task runs steps.
+class AsyncDriver::PoolTask final : public Scheduler::Task {
  public:
-  explicit Relay(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
+  explicit PoolTask(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
     const MutexLock lock(driver_->mutex_);
     return driver_->run(*this);
@@ -90,7 +92,7 @@ void AsyncDriver::cancel() noexcept {
   }
 }
 
-void AsyncDriver::forsake() noexcept { forsaken_.store(true); }
+void AsyncDriver::forsake() noexcept { is_result_unwanted_.store(true); }
 
 void AsyncDriver::abandon() noexcept {
   forsake();
@@ -107,10 +109,11 @@ void AsyncDriver::abandon() noexcept {
   if (operation && !has_ended_) operation->abandon();
 }
 
-std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
-  if (!operation_ || forsaken_.load()) return std::nullopt;
-  if (!is_current(relay)) {
-    // This relay was woken while the operation was moving to another pool, so forward the wake-up.
+std::optional<Scheduler::Times> AsyncDriver::run(const PoolTask& pool_task) {
+  if (!operation_ || is_result_unwanted_.load()) return std::nullopt;
+  if (!is_current(pool_task)) {
+    // This task was woken while the operation was moving to another pool, so forward the wake-up to
+    // the task in that pool.
     (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
@@ -128,10 +131,10 @@ std::optional<Scheduler::Times> AsyncDriver::plan_next_step(const NextStep& next
   if (must_wait || next.is_in_local_queue || next.server != first_step_.server) ticket_.reset();
   if (next.socket != nullptr) {
     next.server->acquire_scheduler().set_idle_handler(
-        [&] { return std::make_shared<ReceiveGrants>(*next.socket); });
+        [&] { return std::make_shared<GrantNotificationReceiver>(*next.socket); });
   }
-  // An operation that continues immediately may already hold keys, so it gets high priority instead
-  // of queuing behind new operations again.
+  // An operation that continues immediately may already hold some of its keys and block other
+  // clients, so it gets high priority instead of queuing behind new operations again.
   const auto times = must_wait ? Scheduler::Times::at(next.due) : Scheduler::Times::high_priority();
   return move_to_pool_of(*next.server, times) ? std::nullopt : std::optional(times);
 }
@@ -139,7 +142,7 @@ std::optional<Scheduler::Times> AsyncDriver::plan_next_step(const NextStep& next
 void AsyncDriver::on_stop() {
   const EventBuffer buffer;
   const MutexLock lock(mutex_);
-  if (!operation_ || forsaken_.load()) return;
+  if (!operation_ || is_result_unwanted_.load()) return;
   try {
     if (!has_ended_) operation_->finish_at_exit();
   } catch (...) {
@@ -174,9 +177,9 @@ void AsyncDriver::report() {
 
 bool AsyncDriver::schedule(Scheduler::Times times) {
   const MutexLock lock(pool_mutex_);
-  auto relay = relay_.lock();
-  if (!relay) relay_ = relay = std::make_shared<Relay>(shared_from_this());
-  return pool_->schedule(relay, times);
+  auto pool_task = pool_task_.lock();
+  if (!pool_task) pool_task_ = pool_task = std::make_shared<PoolTask>(shared_from_this());
+  return pool_->schedule(pool_task, times);
 }
 
 /// Moves the operation to the pool for `server`. Returns false if the operation is already in that
@@ -186,19 +189,19 @@ bool AsyncDriver::move_to_pool_of(Server& server, Scheduler::Times times) {
     const auto other = pool_for(*operation_, server);
     const MutexLock lock(pool_mutex_);
     if (pool_ == other) return false;
-    const auto relay = std::make_shared<Relay>(shared_from_this());
-    if (!other->schedule(relay, times)) return false;
+    const auto pool_task = std::make_shared<PoolTask>(shared_from_this());
+    if (!other->schedule(pool_task, times)) return false;
     pool_ = other;
-    relay_ = relay;
+    pool_task_ = pool_task;
     return true;
   } catch (const std::exception&) {
     return false;
   }
 }
 
-bool AsyncDriver::is_current(const Relay& relay) {
+bool AsyncDriver::is_current(const PoolTask& pool_task) {
   const MutexLock lock(pool_mutex_);
-  return relay_.lock().get() == &relay;
+  return pool_task_.lock().get() == &pool_task;
 }
 
 }  // namespace memcachedlock::detail

@@ -34,42 +34,46 @@ class DeadlockWatch {
 
  private:
   /// A lock that this thread holds.
-  struct Held {
+  struct HeldLock {
     std::shared_ptr<SingleLease> lease;
-    /// The CAS id of the lock's wait edge, or nullopt if no edge is known to be stored.
+    /// The CAS id of the memcached item that says what this lock's holder is waiting for (its wait
+    /// edge), or nullopt if no such item is known to exist.
     std::optional<Cas> edge_cas = {};
   };
   /// One step of a path through the wait-for graph: a lock, and the holder at which the path
   /// continues.
-  struct Link {
+  struct PathStep {
     Key lock;
     std::string holder;
 
-    bool operator==(const Link& other) const { return holder == other.holder; }
+    bool operator==(const PathStep& other) const { return holder == other.holder; }
   };
   enum class EdgeChange { write, remove };
 
   void add(const std::shared_ptr<KeyLease>& lease);
   void send(EdgeChange change);
-  void send(EdgeChange change, Server& server, std::span<Held* const> locks);
+  void send(EdgeChange change, Server& server, std::span<HeldLock* const> locks);
   /// Returns the path from the wanted lock, through other threads, to a lock that this thread
   /// holds. Returns an empty path if there is no such cycle.
-  [[nodiscard]] std::vector<Link> find_cycle() const;
+  [[nodiscard]] std::vector<PathStep> find_cycle() const;
   [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
-  /// Returns the first of `holders` that has a wait edge, and the lock that it is waiting for.
+  /// Returns the first of `holders` that has published that it is waiting, and the lock that it is
+  /// waiting for.
   [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting_holder(
       const Key& lock, std::span<const std::string> holders) const;
-  [[nodiscard]] const Held* find_held(const std::string& acquisition_id) const;
-  [[nodiscard]] std::string describe(std::span<const Link> cycle) const;
+  [[nodiscard]] const HeldLock* find_held(const std::string& acquisition_id) const;
+  [[nodiscard]] std::string describe(std::span<const PathStep> cycle) const;
 
   [[nodiscard]] const std::string& prefix() const { return wanted_->cluster->options().prefix; }
-  [[nodiscard]] Server& home_of(const Key& lock) const { return wanted_->cluster->server_of(lock); }
+  [[nodiscard]] Server& server_for_key(const Key& lock) const {
+    return wanted_->cluster->server_of(lock);
+  }
 
   const SharedSpec wanted_;
   const unsigned generation_ = process_generation();
   const Clock::time_point started_ = Clock::now();
   Clock::time_point next_check_ = Clock::time_point::max();
-  std::vector<Held> held_;
+  std::vector<HeldLock> held_;
 };
 
 }  // namespace memcachedlock::detail

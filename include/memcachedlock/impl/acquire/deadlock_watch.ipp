@@ -18,10 +18,11 @@ namespace memcachedlock::detail {
 namespace {
 
 // Most waits finish before the first check, so deadlock detection costs them no request.
-constexpr std::chrono::milliseconds first_deadlock_check{100};
-constexpr std::chrono::seconds longest_deadlock_check_pause{1};
-// A wait edge must survive until a late check refreshes it, even though memcached may expire it up
-// to a second early.
+constexpr std::chrono::milliseconds first_deadlock_check_delay{100};
+constexpr std::chrono::seconds max_deadlock_check_interval{1};
+// The TTL of a wait edge (the item that says which key a holder is waiting for). It must last until
+// the next check refreshes it, even if that check is late and memcached expires the item up to a
+// second early.
 constexpr std::time_t wait_edge_ttl_seconds = 4;
 constexpr std::size_t max_cycle_length = 64;
 
@@ -33,7 +34,7 @@ DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> acquire
   for (const KeyHold& key : acquired_keys) {
     if (key.kind == KeyHold::Kind::acquired) add(key.lease);
   }
-  if (!held_.empty()) next_check_ = started_ + first_deadlock_check;
+  if (!held_.empty()) next_check_ = started_ + first_deadlock_check_delay;
 }
 
 DeadlockWatch::~DeadlockWatch() {
@@ -46,9 +47,10 @@ DeadlockWatch::~DeadlockWatch() {
   }
 }
 
-/// Other clients resolve a wait edge with their own server list and prefix, so only locks that
-/// share both with the wanted lock get an edge. Majority locks get none, because a fail-open lock
-/// never waits for one.
+/// Adds a held lock for which this thread will publish what it is waiting for. Other clients look
+/// up the wanted key with their own server list and prefix, so a held lock is added only if it
+/// shares both with the wanted lock. Majority locks are skipped, because only fail-open locks break
+/// deadlocks, and they never wait for a majority lock.
 void DeadlockWatch::add(const std::shared_ptr<KeyLease>& lease) {
   const Cluster& cluster = *lease->spec().cluster;
   const bool is_same_namespace =
@@ -60,7 +62,7 @@ void DeadlockWatch::add(const std::shared_ptr<KeyLease>& lease) {
 std::optional<std::string> DeadlockWatch::check() {
   const auto now = Clock::now();
   if (now < next_check_) return std::nullopt;
-  next_check_ = now + std::min<Clock::duration>(now - started_, longest_deadlock_check_pause);
+  next_check_ = now + std::min<Clock::duration>(now - started_, max_deadlock_check_interval);
   // A forked child holds no locks, so it cannot be part of a cycle.
   if (generation_ != process_generation()) return std::nullopt;
 
@@ -72,7 +74,7 @@ std::optional<std::string> DeadlockWatch::check() {
     send(EdgeChange::write);
     // The edges are not read atomically, so a single pass may combine waits that never overlapped.
     // A cycle therefore counts only if two consecutive passes find it.
-    const std::vector<Link> cycle = find_cycle();
+    const std::vector<PathStep> cycle = find_cycle();
     if (cycle.empty() || cycle != find_cycle()) return std::nullopt;
     return describe(cycle);
   } catch (const Error&) {
@@ -82,39 +84,40 @@ std::optional<std::string> DeadlockWatch::check() {
 }
 
 void DeadlockWatch::send(EdgeChange change) {
-  GroupedBy<Server, Held*> by_home;
-  for (Held& held_lock : held_) {
+  GroupedBy<Server, HeldLock*> by_server;
+  for (HeldLock& held_lock : held_) {
     if (change == EdgeChange::write || held_lock.edge_cas)
-      group_of(home_of(held_lock.lease->spec().key), by_home).push_back(&held_lock);
+      group_of(server_for_key(held_lock.lease->spec().key), by_server).push_back(&held_lock);
   }
-  if (by_home.empty()) return;
+  if (by_server.empty()) return;
 
   const NoCancellation no_cancellation;
   const auto breaker_scope = wanted_->breaker_scope();
-  for (auto& group : by_home) {
+  for (auto& group : by_server) {
     for_each_chunk(group.second, Server::max_locks,
-                   [&](std::span<Held*> chunk) { send(change, *group.first, chunk); });
+                   [&](std::span<HeldLock*> chunk) { send(change, *group.first, chunk); });
   }
 }
 
-/// Reusing a CAS id from before a server restart is safe here, because no other thread writes these
+/// Writes or removes the wait edges of `locks`. A CAS id from before a server restart could match a
+/// different version of an item, but that is harmless here, because only this thread writes these
 /// items.
-void DeadlockWatch::send(EdgeChange change, Server& server, std::span<Held* const> locks) {
+void DeadlockWatch::send(EdgeChange change, Server& server, std::span<HeldLock* const> locks) {
   std::vector<std::string> names;
-  for (const Held* held_lock : locks)
+  for (const HeldLock* held_lock : locks)
     names.push_back(wait_edge_name(prefix(), held_lock->lease->acquisition_id()));
 
   std::vector<Connection::Write> writes;
   for (std::size_t index = 0; index < locks.size(); ++index) {
-    const std::optional<Cas>& stored = locks[index]->edge_cas;
+    const std::optional<Cas>& stored_cas = locks[index]->edge_cas;
     const auto command = change == EdgeChange::remove ? Server::Command::remove
-                         : stored                     ? Server::Command::cas
+                         : stored_cas                 ? Server::Command::cas
                                                       : Server::Command::add;
     writes.push_back({.key = names[index],
                       .command = command,
                       .value = WaitEdge{wanted_->key.item()}.encode(),
                       .expiry = wait_edge_ttl_seconds,
-                      .cas = stored.value_or(Cas{})});
+                      .cas = stored_cas.value_or(Cas{})});
   }
 
   const auto found = server.exchange_items(writes, wanted_->key.text());
@@ -123,8 +126,8 @@ void DeadlockWatch::send(EdgeChange change, Server& server, std::span<Held* cons
         found[index].lock ? std::optional(found[index].lock->cas) : std::nullopt;
 }
 
-std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
-  std::vector<Link> path;
+std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
+  std::vector<PathStep> path;
   for (Key lock = wanted_->key; path.size() < max_cycle_length;) {
     const std::vector<std::string> holders = holders_of(lock);
     const auto own_holder =
@@ -138,7 +141,7 @@ std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
 
     auto waiting = first_waiting_holder(lock, holders);
     if (!waiting) break;  // No holder is waiting, so the lock will eventually be released.
-    Link link{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
+    PathStep link{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
     // This cycle does not include the calling thread, so the threads in it must break it.
     if (std::ranges::find(path, link) != path.end()) break;
     path.push_back(std::move(link));
@@ -147,7 +150,7 @@ std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
 }
 
 std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
-  const auto record = parse_record(home_of(lock).read_lock(lock).lock);
+  const auto record = parse_record(server_for_key(lock).read_lock(lock).lock);
   if (!record) return {};
   std::vector<std::string> holders;
   for (const Entry& entry : std::span(record->entries).first(record->holders()))
@@ -164,7 +167,7 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
 
   std::vector<Connection::Write> reads;
   for (const std::string& name : names) reads.push_back({.key = name});
-  const auto found = home_of(lock).exchange_items(reads, wanted_->key.text());
+  const auto found = server_for_key(lock).exchange_items(reads, wanted_->key.text());
 
   for (std::size_t index = 0; index < found.size(); ++index) {
     const auto edge = found[index].lock ? WaitEdge::parse(found[index].lock->value) : std::nullopt;
@@ -174,20 +177,20 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
   return std::nullopt;
 }
 
-const DeadlockWatch::Held* DeadlockWatch::find_held(const std::string& acquisition_id) const {
-  const auto found = std::ranges::find_if(held_, [&](const Held& held_lock) {
+const DeadlockWatch::HeldLock* DeadlockWatch::find_held(const std::string& acquisition_id) const {
+  const auto found = std::ranges::find_if(held_, [&](const HeldLock& held_lock) {
     return held_lock.lease->acquisition_id() == acquisition_id && held_lock.lease->is_held();
   });
   return found != held_.end() ? &*found : nullptr;
 }
 
-std::string DeadlockWatch::describe(std::span<const Link> cycle) const {
+std::string DeadlockWatch::describe(std::span<const PathStep> cycle) const {
   std::string text = "this thread waits for ";
-  for (const Link& link : cycle.first(cycle.size() - 1))
+  for (const PathStep& link : cycle.first(cycle.size() - 1))
     text += fmt::format("\"{}\", whose holder waits for ", link.lock.text());
-  // A wait edge stores only the item name, which may be a digest of the key, so prefer the key from
-  // our own lease.
-  const Held* const held = find_held(cycle.back().holder);
+  // The path contains only memcached item names, which may be hashes of the keys. This thread holds
+  // the last lock, so its readable key is taken from the lease.
+  const HeldLock* const held = find_held(cycle.back().holder);
   const Key& last = held != nullptr ? held->lease->spec().key : cycle.back().lock;
   return text + fmt::format("\"{}\", which this thread holds", last.text());
 }

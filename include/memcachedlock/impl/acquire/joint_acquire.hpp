@@ -1,5 +1,6 @@
-// Acquires a key at all of its home servers. A key normally has one, but it may have two during a
-// server list change.
+// Acquires a key at all servers that store it, which are called its home servers. A key normally
+// has one. While the server list is being changed, it may have two (one in the old list and one in
+// the new), and must then be locked at both, one after the other.
 #pragma once
 
 #include <optional>
@@ -30,15 +31,16 @@ class HandedOverLock {
   std::optional<Handoff> handoff_;
 };
 
-/// Acquires a key at its home servers. The acquire follows changes to the client's server list,
-/// except while it is queued at a server or holds the key at its first home server.
+/// Acquires a key at the one or two servers that store it. If the client's server list changes, the
+/// acquire switches to the key's new server, unless it is already queued at a server or holds the
+/// key at the first of the two.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
 class JointAcquire {
  public:
   /// Keeps a reference to `wait`.
   JointAcquire(SharedSpec spec, OwnerId owner, const WaitContext& wait);
-  ~JointAcquire() { give_up_first_home(); }
+  ~JointAcquire() { release_at_first_server(); }
   JointAcquire(const JointAcquire&) = delete;
   JointAcquire& operator=(const JointAcquire&) = delete;
 
@@ -46,8 +48,8 @@ class JointAcquire {
     Granted first;
     std::optional<Granted> second;
   };
-  /// The caller must retry after `pause`, because another client holds the key at its second home
-  /// server, or the server list keeps changing.
+  /// The caller must retry after `pause`, because another client holds the key at the second of its
+  /// two servers, or the server list keeps changing.
   struct Busy {
     Clock::duration pause;
   };
@@ -60,22 +62,25 @@ class JointAcquire {
   /// accepts that lock instead (see Contender::receive()).
   Result try_acquire(Contender::Queueing queueing, HandedOverLock* handed_over);
 
-  /// The lock at its first home server.
+  /// Returns the lock, routed to the server at which the key is acquired first.
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
   /// The server to which the next request goes.
   [[nodiscard]] Server& server() const {
     return first_home_ ? *first_home_->other : lock_.server();
   }
   [[nodiscard]] LockRequest lock_request() const;
-  /// Returns the contender for the first home server. It is created lazily, because a reentrant
-  /// acquire does not need one.
+  /// Returns the Contender, which sends the lock requests to the key's first server. It is created
+  /// lazily, because a reentrant acquire sends no such requests.
   Contender& contender();
   [[nodiscard]] bool has_prefetched_response() const {
     return contender_ && contender_->has_prefetched_response();
   }
-  /// Whether the key is held at its first home server, but not yet at the second.
-  [[nodiscard]] bool has_first_home() const noexcept { return first_home_.has_value(); }
-  /// Whether the acquire has an entry in the record's queue, and so may receive a notification.
+  /// Whether the key must be locked at two servers and is so far held only at the first.
+  [[nodiscard]] bool is_held_at_first_server_only() const noexcept {
+    return first_home_.has_value();
+  }
+  /// Whether the acquire has joined the queue in memcached, and so may be notified when it gets the
+  /// lock.
   [[nodiscard]] bool is_queued() const {
     return !first_home_ && contender_ && contender_->is_queued();
   }
@@ -85,9 +90,9 @@ class JointAcquire {
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(QueueEntry queue_entry);
 
-  /// Releases the key in the background if it is held at only the first of two home servers. That
-  /// can happen only during a server list change.
-  void give_up_first_home() noexcept;
+  /// Releases the key in the background if it is held at only the first of two servers. A key needs
+  /// two servers only during a server list change.
+  void release_at_first_server() noexcept;
   void shorten_unconfirmed_grants() noexcept {
     if (contender_) contender_->shorten_unconfirmed_grants();
   }
@@ -95,15 +100,16 @@ class JointAcquire {
   void forget() noexcept;
 
  private:
-  Result try_home_servers(Contender::Queueing queueing, HandedOverLock* handed_over);
-  /// Handles the first home server's response. Returns nullopt if another request must follow
-  /// immediately.
+  Result try_acquire_at_all_servers(Contender::Queueing queueing, HandedOverLock* handed_over);
+  /// Handles the response from the key's first server. Returns nullopt if another request must
+  /// follow immediately.
   std::optional<Result> handle_result(Contender::Attempt attempt);
-  std::optional<Result> try_second_home();
+  std::optional<Result> try_acquire_at_second_server();
   std::optional<Result> handle_second_result(Contender::Attempt attempt);
-  std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* handed_over);
-  /// Restarts the acquire at `where`. If `where` is null, uses the key's home server in the
-  /// client's current server list.
+  std::optional<Result> try_acquire_at_first_server(Contender::Queueing queueing,
+                                                    HandedOverLock* handed_over);
+  /// Restarts the acquire at `where`. If `where` is null, uses the server that stores the key
+  /// according to the client's current server list.
   void switch_to(Server* where);
 
   RoutedLock lock_;

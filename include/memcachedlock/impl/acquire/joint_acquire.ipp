@@ -19,8 +19,8 @@ using std::chrono::milliseconds;
 // The maximum number of times that server list changes may redirect one attempt.
 constexpr int max_redirects = 8;
 
-// The longest pause between two attempts at the second home server.
-constexpr milliseconds max_second_home_pause{100};
+// The longest pause between two attempts at the second server, while the key is held at the first.
+constexpr milliseconds max_second_server_pause{100};
 
 }  // namespace
 
@@ -55,41 +55,43 @@ Contender& JointAcquire::contender() {
 JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
                                                HandedOverLock* handed_over) {
   try {
-    return try_home_servers(queueing, handed_over);
+    return try_acquire_at_all_servers(queueing, handed_over);
   } catch (const Unavailable&) {
-    // A server list change may have moved the key away from the unreachable server. The list may
-    // also have changed before we were redirected there, so check that the server is still a home
-    // server of the key, too.
+    // The server is unreachable, but the key may no longer be stored there. Refresh the server
+    // list, and retry if it has changed. Also retry if the list is unchanged but does not assign
+    // the key to this server, which happens if the list changed before we were redirected here.
     Cluster& cluster = *lock_->cluster;
-    const bool have_lists_changed =
+    const bool has_server_list_changed =
         cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();
-    if (!have_lists_changed && cluster.membership().is_home(server(), lock_->key)) throw;
+    if (!has_server_list_changed && cluster.membership().is_home(server(), lock_->key)) throw;
 
-    give_up_first_home();
+    release_at_first_server();
     switch_to(nullptr);
-    return try_home_servers(queueing, nullptr);
+    return try_acquire_at_all_servers(queueing, nullptr);
   }
 }
 
-JointAcquire::Result JointAcquire::try_home_servers(Contender::Queueing queueing,
-                                                    HandedOverLock* handed_over) {
+JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::Queueing queueing,
+                                                              HandedOverLock* handed_over) {
   if (handed_over != nullptr && &handed_over->server() != &lock_.server())
     switch_to(&handed_over->server());
   for (int tries = 0; tries < max_redirects; ++tries) {
-    auto result = first_home_ ? try_second_home()
-                              : try_first_home(queueing, std::exchange(handed_over, nullptr));
+    auto result = first_home_
+                      ? try_acquire_at_second_server()
+                      : try_acquire_at_first_server(queueing, std::exchange(handed_over, nullptr));
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
   return Busy{milliseconds(10)};  // The server list keeps changing, so back off.
 }
 
-std::optional<JointAcquire::Result> JointAcquire::try_first_home(Contender::Queueing queueing,
-                                                                 HandedOverLock* handed_over) {
+std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
+    Contender::Queueing queueing, HandedOverLock* handed_over) {
   const bool is_pinned_to_server =
       handed_over != nullptr || has_prefetched_response() || is_queued();
   if (!is_pinned_to_server && !lock_.is_current()) switch_to(nullptr);
-  // contender() may throw, so call it before take(), which would leave nobody to release the lock.
+  // Create the contender before calling take(). If contender() threw after take(), nobody would
+  // release the handed-over lock.
   Contender& first = contender();
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
   return handle_result(handed_over != nullptr ? first.receive(handed_over->take())
@@ -112,14 +114,14 @@ std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attem
   return std::nullopt;
 }
 
-/// Tries to acquire the key at its second home server. If another client holds it there, the caller
-/// retries after a pause. Nobody renews the lease at the first home server meanwhile, so the
+/// Tries to acquire the key at the second of its two servers. If another client holds it there, the
+/// caller retries after a pause. Nobody renews the lease at the first server meanwhile, so the
 /// acquire starts over once two thirds of that lease have passed.
-std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
+std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server() {
   assert(first_home_ && first_home_->other != nullptr);
   Server& other = *first_home_->other;
   if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
-    give_up_first_home();
+    release_at_first_server();
     switch_to(nullptr);
     return std::nullopt;
   }
@@ -128,8 +130,9 @@ std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
   second.lock = RoutedLock(lock_.spec(), other);
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
-  // Once the server list change is complete, the old server's fencing token may belong to a holder
-  // whose lease has expired, so that token is not carried over.
+  // Normally the first server's fencing token is passed on to the second server. If the server list
+  // change is already complete (`is_left_over`), the old server's token may belong to a holder
+  // whose lease has expired, so it is not passed on.
   const FencingToken carried_token =
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.home_servers().set_first(first_home_->first.home, first_home_->floor,
@@ -138,12 +141,13 @@ std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender::Attempt attempt) {
-  // The two leases must overlap. Otherwise another client may have held the key between them.
+  // The lease at the first server must still be valid when the second server grants the lock.
+  // Otherwise another client may have held the key between the two leases.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
     if (first_home_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();
-      return Busy{{}};  // The next attempt starts over at the first home server.
+      return Busy{{}};  // The next attempt starts over at the first server.
     }
     Acquired held{std::move(first_home_->first), {}};
     if (granted != nullptr) held.second = std::move(*granted);
@@ -151,23 +155,24 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender
     return held;
   }
 
-  const bool is_held = std::holds_alternative<Contender::Contended>(attempt);
+  const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
-  if (is_held && may_wait && !first_home_->is_left_over) {
+  if (is_held_by_other && may_wait && !first_home_->is_left_over) {
     const auto waited = Clock::now() - first_home_->first.started;
-    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_home_pause)};
+    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_server_pause)};
   }
 
   Server& other = *first_home_->other;
-  give_up_first_home();
+  release_at_first_server();
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
-  if (!is_held) {
+  if (!is_held_by_other) {
     // The server list has changed again, so start over with the current list.
     switch_to(nullptr);
     return std::nullopt;
   }
 
-  // Only the other server is needed now, so a waiter joins the queue there.
+  // Another client holds the key at the second server. If this acquire may wait, it gets here only
+  // after the server list change is complete, so it needs only the second server and queues there.
   if (may_wait) switch_to(&other);
   return Busy{{}};
 }
@@ -182,7 +187,8 @@ std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
   return contender_ ? contender_->detach_queue_entry() : std::nullopt;
 }
 
-/// A queue entry can be adopted only for the same server and lock mode. Any other entry is removed.
+/// Takes over the place in the queue in memcached that another thread has left behind. A place at a
+/// different server or for a different lock mode is useless to this acquire, so it is removed.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.is_usable_for(lock_)) {
     contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));
@@ -191,7 +197,7 @@ void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   }
 }
 
-void JointAcquire::give_up_first_home() noexcept {
+void JointAcquire::release_at_first_server() noexcept {
   if (!first_home_) return;
   first_home_->first.remove_async();
   first_home_.reset();

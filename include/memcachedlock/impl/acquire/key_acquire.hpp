@@ -1,4 +1,9 @@
 // The base class for acquiring one key, either on a single server or on a majority of three.
+//
+// A hold is one acquisition of a key by its owner. If the owner acquires the key reentrantly, the
+// inner hold shares the lease of the enclosing hold. After memcached was restarted or flushed, the
+// restart guard delays a lock until earlier leases have expired, and the restart pause is the 1.5 s
+// in which only earlier holders may lock.
 #pragma once
 
 #include <algorithm>
@@ -25,7 +30,8 @@ struct KeyHold {
     acquired,
     /// The owner already held `lease` and has acquired it reentrantly.
     reentered,
-    /// The caller proceeds unlocked. `lease` is null, or is the lost lease of an enclosing hold.
+    /// The caller proceeds without the lock. `lease` is null, unless this acquire was nested in one
+    /// whose lease was lost, in which case it is that lease.
     unprotected
   };
   Kind kind = Kind::none;
@@ -37,8 +43,9 @@ struct KeyHold {
 };
 
 /// Acquires one key. This class handles reentrancy, the result and observer events, while its
-/// subclasses send the requests. Once the acquire has finished, every entry that it wrote to
-/// memcached is held, handed to another thread, or being removed.
+/// subclasses send the requests. A finished acquire leaves nothing behind in memcached: each holder
+/// or waiter entry that it wrote belongs to the resulting lease, was passed to another thread, or
+/// is being removed.
 ///
 /// The observer receives at most one `contended` event per acquire, and that event is always
 /// followed by one that reports the outcome.
@@ -80,11 +87,11 @@ class KeyAcquire : public Operation {
   /// Keeps references to `owner` and `wait`.
   KeyAcquire(const OwnerId& owner, WaitContext& wait);
 
-  /// Implements step(). Observer events are buffered until it returns, because an observer may
-  /// fork.
+  /// Implements step(). Observer events are delivered only after this function returns, because an
+  /// observer may call fork(), which must not happen in the middle of a step.
   virtual std::optional<NextStep> advance(bool cancelled) = 0;
-  /// Called in a forked child. Forgets all entries without removing them, because they belong to
-  /// the parent.
+  /// Called in a forked child. Forgets the acquire's locks and queue positions without removing
+  /// them from memcached, because they belong to the parent.
   virtual void reset_after_fork() noexcept = 0;
   /// Returns the lock, routed to the server that observer events should name.
   [[nodiscard]] virtual const RoutedLock& routed_lock() const noexcept = 0;
@@ -94,20 +101,20 @@ class KeyAcquire : public Operation {
   bool detect_fork() noexcept;
   enum class Reentry {
     none,     ///< The owner does not hold the key, or no longer holds it.
-    busy,     ///< Another thread of the owner is resuming the owner's reservation.
-    guarded,  ///< The inner hold must wait for its restart guard until guarded_until().
-    paused,   ///< The inner hold must wait for the restart pause until guarded_until().
+    busy,     ///< Another thread of the owner is resuming a lease that was kept reserved.
+    guarded,  ///< A reentrant acquire must wait for the restart guard until guarded_until().
+    paused,   ///< A reentrant acquire must wait for the restart pause until guarded_until().
     entered
   };
-  /// Acquires the key reentrantly if the owner already holds it or has reserved it. Throws
-  /// LeaseLost, SlotsDiffer, WouldDeadlock, or the error of a failed request.
+  /// Acquires the key reentrantly if the owner already holds it, or has kept it reserved since its
+  /// last release. Throws LeaseLost, SlotsDiffer, WouldDeadlock, or the error of a failed request.
   [[nodiscard]] Reentry reenter();
   /// Completes the acquire with a newly granted lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
   void proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost = nullptr);
-  /// Completes the acquire unlocked, and stores the current exception in WaitContext::deferred
-  /// instead of reporting it. Returns false without doing anything if the outcome cannot be
-  /// deferred.
+  /// Completes the acquire without the lock, and stores the current exception in
+  /// WaitContext::deferred so that the caller can report it later. Returns false without doing
+  /// anything if `deferred` is null or memory runs out.
   [[nodiscard]] bool defer_outcome() {
     if (wait_.deferred == nullptr) return false;
     try {
@@ -132,22 +139,24 @@ class KeyAcquire : public Operation {
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
-  /// Completes the acquire as an additional hold on the owner's lease. The ReentryTable must
-  /// already have counted that hold, and the count is undone on failure. Returns `none` if the
-  /// lease is no longer held, and throws what expose_to() throws.
-  [[nodiscard]] Reentry join(const std::shared_ptr<KeyLease>& held);
-  /// Makes sure that the lease has the length and the restart guard that the new hold requires.
-  [[nodiscard]] Reentry prepare_to_join(const std::shared_ptr<KeyLease>& held);
+  /// Completes a reentrant acquire by sharing `held`, the owner's existing lease. The caller must
+  /// already have incremented the lease's hold count in the ReentryTable, and a failure decrements
+  /// it again. Returns `none` if the lease is no longer held. Throws if a necessary lease extension
+  /// fails.
+  [[nodiscard]] Reentry share_lease(const std::shared_ptr<KeyLease>& held);
+  /// Makes sure that the existing lease `held` is long enough for this reentrant acquire, and that
+  /// it satisfies this acquire's restart guard setting.
+  [[nodiscard]] Reentry prepare_to_share_lease(const std::shared_ptr<KeyLease>& held);
   /// Registers a new lease in the ReentryTable. Returns the lease through which the owner holds the
   /// key, which differs from `lease` if another thread of the owner registered one first.
   [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);
-  void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
+  void notify_outcome(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
   /// Warns once if the thread waits for a long time while holding another lock. May move `due`
   /// earlier so that the warning is issued on time.
   void warn_of_nested_wait(Clock::time_point& due);
   /// Returns the id that links the events of one wait (Event::wait).
-  [[nodiscard]] std::uint64_t wait_number() const noexcept;
+  [[nodiscard]] std::uint64_t wait_event_id() const noexcept;
 
   const OwnerId& owner_;
   WaitContext& wait_;
@@ -156,8 +165,9 @@ class KeyAcquire : public Operation {
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;
   bool has_warned_of_guard_ = false;
-  // False once the nested-wait warning has been issued or ruled out.
-  bool may_be_nested_ = true;
+  // Whether warn_of_nested_wait() may still warn. Cleared once it has warned, or has found no
+  // reason to.
+  bool may_warn_of_nested_wait_ = true;
   // The thread's own lease that blocks this acquire, if one was found.
   std::shared_ptr<KeyLease> blocking_own_lease_;
   KeyHold result_;

@@ -1,5 +1,5 @@
 // The parts of acquiring a key that do not depend on how it is stored. reenter() runs first and
-// lets an owner that already holds the key join() its lease. Otherwise the subclass sends requests
+// lets an owner that already holds the key share its lease. Otherwise the subclass sends requests
 // to memcached and finishes with succeed() or, for a fail-open lock, with proceed_unlocked(). The
 // rest of the file emits the events and warnings of a wait.
 #include "key_acquire.hpp"
@@ -24,10 +24,11 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether an inner hold may acquire the key again after the enclosing lease was lost. The
-/// lease must be unexposed. It must also have ended early, unless the inner hold has been waiting
-/// for an outage or a restart guard, during which the lease may simply have expired.
-bool may_replace(const KeyLease& lost, const WaitContext& wait) {
+/// Returns whether a nested acquire may lock the key from scratch after the enclosing lease was
+/// lost. No application code may have seen the lost lease. The lease must also have ended before
+/// its full duration, unless the nested acquire has been waiting for an outage or a restart guard,
+/// during which the lease may simply have expired.
+bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
                                     : lost.has_ended_unexposed();
 }
@@ -44,8 +45,8 @@ KeyAcquire::~KeyAcquire() {
 }
 
 std::optional<NextStep> KeyAcquire::step(bool cancelled) {
-  const NoCancellation
-      no_cancellation;  // Defer pthread_cancel() until the thread sleeps between steps.
+  // Defer pthread_cancel() until the thread sleeps between steps.
+  const NoCancellation no_cancellation;
   (void)detect_fork();
   assert(result_.kind == KeyHold::Kind::none);
   std::optional<NextStep> next;
@@ -63,7 +64,7 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
 }
 
 /// An observer may call fork() and return in the child. The child must start over, because the
-/// acquire's entries and leases belong to the parent, as do the threads that would wake it.
+/// acquire's queue positions and leases belong to the parent, as do the threads that would wake it.
 bool KeyAcquire::detect_fork() noexcept {
   if (generation_ == process_generation()) return false;
   generation_ = process_generation();
@@ -82,16 +83,18 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
 
-  // Waiting for the key again violates the application's lock order, so only an inner hold that
-  // relies on its lease does so (PROTOCOL.md, "Rules of growing leases").
-  if (is_lost && spec().relies_on_lease && may_replace(*lease, wait_)) {
+  // The enclosing lease was lost. Locking the key again now could violate the application's lock
+  // order, because the owner may have locked other keys since. So only a nested acquire that needs
+  // mutual exclusion (unlike a plain with_zlock()) tries that (PROTOCOL.md, "Rules of growing
+  // leases").
+  if (is_lost && spec().relies_on_lease && may_replace_lost_lease(*lease, wait_)) {
     give_up_if_unexposed(*lease);
     return Reentry::none;
   }
   if (is_lost) {
-    const LeaseLost error = lost_in_outer_hold(routed_lock());
-    // A ZLock may proceed unlocked, because the transactional store that it fronts rejects
-    // conflicting writes.
+    const LeaseLost error = enclosing_lease_lost_error(routed_lock());
+    // A ZLock may proceed without the lock, because it only reduces contention in front of a
+    // transactional store, which rejects conflicting writes itself.
     if (spec().type == LockType::zlock) {
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
@@ -103,22 +106,23 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
-  const Reentry reentry = join(lease);
-  // The lease has ended, so the second call finds it lost or no longer in the table.
+  const Reentry reentry = share_lease(lease);
+  // The lease ended while we were joining it, so start over. The recursion stops, because the next
+  // call finds the lease lost or no longer in the table.
   if (reentry == Reentry::none) return reenter();
   if (reentry != Reentry::entered) return reentry;
 
   if (is_reserved) {
-    notify_end(EventKind::acquired);
+    notify_outcome(EventKind::acquired);
   } else if (is_contended_) {
     notify_given_up(GiveUp::entered);
   }
   return Reentry::entered;
 }
 
-KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
-  // The owner's other holds may have been released meanwhile. Undoing this hold then has to release
-  // the key.
+KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& held) {
+  // Undoes the increment of the hold count. If the owner has released all its other holds
+  // meanwhile, ours is the last one, so the key must be released too.
   const auto leave = [&] {
     if (ReentryTable::instance().leave(owner_, held, ReleaseMode::to_release))
       (void)release({&held, 1}, {.await = Await::never});
@@ -126,7 +130,7 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
 
   Reentry reentry = Reentry::none;
   try {
-    reentry = prepare_to_join(held);
+    reentry = prepare_to_share_lease(held);
   } catch (const std::exception&) {
     leave();
     throw;
@@ -141,26 +145,29 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
   return Reentry::entered;
 }
 
-KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>& held) {
+KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<KeyLease>& held) {
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
-  const bool adds_guard = single != nullptr && single->lacks_guard_of(spec());
-  const auto admission = adds_guard ? single->admit(spec()) : Admission{.is_admitted = true};
+  const bool needs_stricter_guard = single != nullptr && single->lacks_guard_of(spec());
+  const auto admission =
+      needs_stricter_guard ? single->admit(spec()) : Admission{.is_admitted = true};
   const bool is_blocked = admission && !admission->is_admitted;
 
-  // After a restart or flush, our entry prevents an earlier holder from reclaiming the lock. An
-  // inner hold that waits only for the restart pause would then run concurrently with that holder,
-  // so it gives up the entry. An inner hold that waits for the full restart guard is protected by
-  // the guard and keeps the entry. Otherwise the next writer could take the key and then block on a
-  // row or mutex that the enclosing function holds.
-  const bool blocks_reclaim = is_blocked && admission->is_restart_pause &&
-                              admission->is_after_loss && can_yield_lease(owner_, *held);
-  if (is_blocked && !blocks_reclaim) {
+  // If the enclosing lease was granted just after a restart or flush, it prevents the client that
+  // held the key before from restoring its lock. If this nested acquire waited only for the short
+  // restart pause, it could then run concurrently with that client, so it gives the lease up. If it
+  // waits for the full restart guard, that client's lease expires first, so it keeps the lease.
+  // Giving it up would let another writer take the key and then block on a row or mutex that the
+  // enclosing function holds.
+  const bool blocks_earlier_holder = is_blocked && admission->is_restart_pause &&
+                                     admission->is_after_loss && can_yield_lease(owner_, *held);
+  if (is_blocked && !blocks_earlier_holder) {
     set_guarded_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
-  // The lease is lost, or it prevents an earlier holder from reclaiming the lock. If the lease is
-  // unexposed, yield it so that the inner hold can acquire the key from scratch.
+  // The lease is lost, or it prevents an earlier holder from restoring its lock after a restart or
+  // flush. If no application code has seen the lease, give it up so that this nested acquire can
+  // lock the key from scratch.
   if (!admission || is_blocked) {
     if (held->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
@@ -168,23 +175,24 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // The lease may have been lost by now, or another thread may be concurrently ending it in
   // give_up_if_unexposed().
-  if (!expose_to(spec(), held) || !held->is_held()) {
+  if (!prepare_lease_for_reentry(spec(), held) || !held->is_held()) {
     give_up_if_unexposed(*held);
     return Reentry::none;
   }
 
-  if (adds_guard) single->adopt_guard();
+  if (needs_stricter_guard) single->adopt_guard();
   return Reentry::entered;
 }
 
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
-  // The table returns a different lease if another thread of the owner has acquired the key
-  // meanwhile. If that lease cannot be joined, it has ended, so ours replaces it in the next
-  // iteration.
+  // The ReentryTable returns a different lease if another thread of the owner has acquired the key
+  // meanwhile. In that case, share that lease and release ours. If it cannot be shared, it has
+  // ended, so ours replaces it in the next iteration.
   try {
     for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
-      if (const Reentry reentry = join(held); reentry != Reentry::entered) {
-        // A restart guard blocks the join only if the server has restarted since our own grant.
+      if (const Reentry reentry = share_lease(held); reentry != Reentry::entered) {
+        // Our own lease was just granted, so a restart guard can block us here only if the server
+        // has restarted since. That restart has erased the other thread's lease.
         if (reentry != Reentry::none) held->mark_lost();
         continue;
       }
@@ -198,7 +206,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   }
 
   result_ = {KeyHold::Kind::acquired, lease};
-  notify_end(EventKind::acquired);
+  notify_outcome(EventKind::acquired);
 }
 
 std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLease>& lease) {
@@ -207,7 +215,7 @@ std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLe
 
 void KeyAcquire::proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost) {
   result_ = {KeyHold::Kind::unprotected, std::move(lost)};
-  notify_end(EventKind::proceeded_unlocked, reason);
+  notify_outcome(EventKind::proceeded_unlocked, reason);
 }
 
 void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
@@ -219,7 +227,7 @@ void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
   proceed_unlocked(cycle);
 }
 
-std::uint64_t KeyAcquire::wait_number() const noexcept {
+std::uint64_t KeyAcquire::wait_event_id() const noexcept {
   return static_cast<std::uint64_t>(started_.time_since_epoch().count());
 }
 
@@ -227,7 +235,7 @@ void KeyAcquire::notify_contended() {
   if (std::exchange(is_contended_, true)) return;
   Event event;
   event.kind = EventKind::contended;
-  event.wait = wait_number();
+  event.wait = wait_event_id();
   routed_lock().notify(event);
 }
 
@@ -249,10 +257,10 @@ void KeyAcquire::warn_of_self_wait() {
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   constexpr std::chrono::seconds warn_after{3};
   const auto own_lease =
-      may_be_nested_ && !blocking_own_lease_ ? latest_other_own_lease(spec()) : nullptr;
-  may_be_nested_ = own_lease && Clock::now() < started_ + warn_after;
-  if (may_be_nested_) due = std::min(due, started_ + warn_after);
-  if (may_be_nested_ || !own_lease) return;
+      may_warn_of_nested_wait_ && !blocking_own_lease_ ? latest_other_own_lease(spec()) : nullptr;
+  may_warn_of_nested_wait_ = own_lease && Clock::now() < started_ + warn_after;
+  if (may_warn_of_nested_wait_) due = std::min(due, started_ + warn_after);
+  if (may_warn_of_nested_wait_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
   routed_lock().warn(
       WarningKind::nested_wait,
@@ -278,10 +286,10 @@ void KeyAcquire::warn_of_outage(const std::exception& error) const {
 }
 
 void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {
-  notify_end(EventKind::given_up, detail.empty() ? to_string(reason) : detail, reason);
+  notify_outcome(EventKind::given_up, detail.empty() ? to_string(reason) : detail, reason);
 }
 
-void KeyAcquire::notify_end(EventKind kind, std::string_view detail, GiveUp reason) {
+void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp reason) {
   const bool was_contended = std::exchange(is_contended_, false);
   if (!spec().cluster->options().observer) return;
 
@@ -290,7 +298,7 @@ void KeyAcquire::notify_end(EventKind kind, std::string_view detail, GiveUp reas
   event.duration = Clock::now() - started_;
   event.detail = detail;
   event.ends_contention = was_contended;
-  if (event.ends_contention) event.wait = wait_number();
+  if (event.ends_contention) event.wait = wait_event_id();
   event.give_up = reason;
   if (kind == EventKind::acquired) event.token = result_.lease->event_token();
   routed_lock().notify(event);

@@ -12,16 +12,19 @@ namespace memcachedlock::detail {
 /// unlimited.
 [[nodiscard]] std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec);
 
-/// Returns how much longer the restart guard blocks this lock, based on cached server metadata (no
-/// request is sent). For a majority lock, returns the maximum over its servers. The restart pause
-/// is not included.
+/// Returns how much longer the restart guard (the wait for earlier leases to expire after a restart
+/// or flush) blocks this lock, or the maximum over the servers of a majority lock. Uses cached
+/// server metadata and sends no request. The short restart pause, in which only earlier holders may
+/// lock, is not included.
 [[nodiscard]] std::chrono::milliseconds restart_guard_left(const RoutedLock& lock);
 
-/// Throws WouldDeadlock, for a callback that tried to wait without a timeout.
+/// Throws WouldDeadlock. Used when a callback in one of the library's background threads would have
+/// to wait for a lock, which would block that shared thread.
 [[noreturn]] void raise_would_deadlock(const RoutedLock& lock);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
 void raise_if_guarded(const RoutedLock& lock);
-/// Throws TimedOut or RestartGuardTimeout, once max_wait_of() has passed.
+/// Reports that the wait timeout has passed. Throws RestartGuardTimeout if the restart guard is
+/// blocking the lock, and TimedOut otherwise.
 [[noreturn]] void raise_timed_out(const RoutedLock& lock);
 [[noreturn]] void raise_overloaded(const RoutedLock& lock);
 [[noreturn]] void raise_cancelled(const RoutedLock& lock);

@@ -16,8 +16,8 @@
 
 namespace memcachedlock::detail {
 
-/// The outcome of a single-key acquire that failed because of an outage and has not been reported
-/// yet.
+/// The failure of a single-key acquire during an outage, saved so that it can be reported to the
+/// observer and the log later (see WaitContext::deferred).
 struct DeferredOutcome {
   RoutedLock lock;
   Clock::time_point started;
@@ -35,16 +35,18 @@ struct WaitContext {
   /// steps run in other threads.
   std::string thread_label;
   Clock::time_point paused_until = {};
-  /// Whether the acquire has waited for an outage to end, or for the restart guard of a key that
-  /// its owner already holds.
+  /// Whether the acquire has waited for an outage to end, or has waited for the restart guard while
+  /// trying to reenter a key. An enclosing lease may have expired during such a wait.
   bool has_waited_for_server = false;
-  /// Where to store outcomes instead of reporting them. Non-null if the call will wait for a turn
-  /// during an outage, because it may then still get the lock or be cancelled.
+  /// If non-null, failures caused by an outage are stored here instead of being reported. This is
+  /// used by calls that, during an outage, next wait for their turn among the calls of this
+  /// process. Such a call may still get the lock or be cancelled, so its outcome is not known yet.
   std::vector<DeferredOutcome>* deferred = nullptr;
 
-  /// Extends the deadline by the restart pause of a server that has just started, and returns
-  /// whether the acquire should wait for that pause. A callback in a background thread does not
-  /// wait, because holders may need that thread to reclaim their locks.
+  /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
+  /// against the wait timeout. During that pause, only earlier holders may lock, to restore the
+  /// locks that a restart or flush erased. Returns whether the acquire should wait. A callback in a
+  /// background thread must not, because those holders may need the thread to restore their locks.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
     if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
     const auto from = std::max(Clock::now(), paused_until);
@@ -61,15 +63,15 @@ struct WaitContext {
   }
 };
 
-/// Says when and where an operation needs its next step.
+/// Says when an operation's next step is due and which server it contacts.
 struct NextStep {
   Clock::time_point due;  ///< The step runs earlier if WaitContext::wake is called.
   Server* server;  ///< The only server that the step may block on when it runs for an event loop.
-  /// The socket to read for notifications until `due`. Null unless the acquire is in a record's
-  /// queue.
+  /// The socket on which the acquire is notified that it got the lock. The driver reads it until
+  /// `due`. Null unless the acquire has joined the queue in memcached.
   NotificationSocket* socket = nullptr;
-  /// Whether the acquire has its place in the local queue, so that later acquires of the key may
-  /// start without overtaking it.
+  /// Whether the acquire has joined this process's queue of waiters for the key. From then on,
+  /// later acquires of the key cannot overtake it, so they may start.
   bool is_in_local_queue = false;
 
   static NextStep now_at(Server& server) { return {Clock::now(), &server}; }
@@ -85,8 +87,8 @@ class Operation {
   /// Sends a few requests, but never waits for another client. Returns nullopt when the operation
   /// has finished. An exception also finishes it.
   virtual std::optional<NextStep> step(bool cancelled) = 0;
-  /// Ends the operation without sending a request. Any entries that it wrote are removed in the
-  /// background.
+  /// Ends the operation without sending a request. Any locks or queue positions that it has in
+  /// memcached are removed in the background.
   virtual void abandon() noexcept = 0;
 
  protected:

@@ -1,5 +1,9 @@
-// Manages an owner's enclosing leases while an inner hold cannot reenter one of them (PROTOCOL.md,
-// "Rules of growing leases" and "Rules of restarts").
+// Manages the leases that an owner already holds (its outer leases) while a nested acquire cannot
+// reenter one of them, for example after memcached was restarted.
+//
+// A lease is unexposed as long as no application code has seen it or its fencing token. Such a
+// lease can be yielded, which means giving it up so that the nested acquire can lock the key from
+// scratch. See PROTOCOL.md, "Rules of growing leases" and "Rules of restarts".
 #pragma once
 
 #include "../lease/key_lease.hpp"
@@ -7,21 +11,22 @@
 
 namespace memcachedlock::detail {
 
-/// Ends the lease if it is unexposed (no application code has seen it), so that an inner hold can
-/// acquire the key from scratch. The enclosing hold continues unlocked, as it would in an outage.
-/// It never saw a fencing token, so the inner hold may safely get a new one.
+/// Ends the lease if no application code has seen it, so that a nested acquire can lock the key
+/// from scratch. The enclosing function continues without the lock, as it would in an outage. That
+/// function never saw a fencing token, so the nested acquire may safely get a new one.
 void give_up_if_unexposed(KeyLease& lease);
 
-/// Returns whether the owner can yield the lease and wait for its key again without violating its
+/// Returns whether the owner can give up the lease and wait for its key again without violating its
 /// lock order.
 [[nodiscard]] bool can_yield_lease(const OwnerId& owner, const KeyLease& lease);
 
-/// Yields each of the owner's leases that satisfies can_yield_lease() or was lost while unexposed.
-/// Called after memcached was restarted or flushed.
+/// Gives up each of the owner's leases that satisfies can_yield_lease(), or that was lost before
+/// any application code saw it. Called after memcached was restarted or flushed.
 void yield_outer_leases(const OwnerId& owner);
 
-/// Extends the owner's ZLocks while an inner hold waits for its restart guard, and calls
-/// yield_outer_leases() if an unexposed lease has been lost. Returns when the next call is due.
+/// Keeps the owner's ZLocks from expiring while a nested acquire waits for the restart guard. Also
+/// calls yield_outer_leases() if a lease was lost before any application code saw it. Returns when
+/// the next call is due.
 [[nodiscard]] Clock::time_point maintain_outer_leases(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

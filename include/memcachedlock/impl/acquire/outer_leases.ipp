@@ -12,10 +12,11 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns when the owner acquired its most recent exposed lease, which it cannot yield. Leases
-/// acquired before that one must be kept too. Otherwise a competitor could take one of their keys
-/// and wait for the exposed lease while the owner waits for the competitor, which is a deadlock.
-Clock::time_point last_exposed_acquire(const OwnerId& owner) {
+/// Returns when the owner acquired the newest lease that application code has seen. That lease
+/// cannot be given up, so older leases must be kept too. Otherwise another client could take the
+/// key of an older lease and wait for the newer one, while the owner waits to get the older key
+/// back, which is a deadlock.
+Clock::time_point newest_exposed_lease_time(const OwnerId& owner) {
   auto last = Clock::time_point::min();
   // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.
   for (const auto& leases :
@@ -51,13 +52,14 @@ Clock::time_point extend_zlocks_of(const OwnerId& owner) {
 }  // namespace
 
 void give_up_if_unexposed(KeyLease& lease) {
-  // The inner hold calls this on every poll. Removing an ended lease again would wake the inner
-  // hold immediately and cause a busy loop.
+  // A waiting nested acquire calls this function on every poll. Each removal wakes the key's
+  // waiters, so removing an already ended lease again would make that acquire spin.
   if (!lease.renewal_policy().is_unexposed() || lease.state() == KeyLease::State::ended) return;
 
-  // Another thread of the owner may be reentering the lease concurrently. That thread exposes the
-  // lease and then checks that it is held. We mark the lease lost and then check that it is
-  // unexposed, so at least one of the two threads notices the other.
+  // Another thread of the owner may be reentering the lease concurrently. That thread marks the
+  // lease as seen by the application (exposed) and then checks that it is held. We mark the lease
+  // lost and then check that it is still unexposed, so at least one of the two threads notices the
+  // other.
   lease.mark_lost();
   lease.announce_if_lost();
   if (lease.renewal_policy().is_unexposed()) lease.remove_async();
@@ -65,13 +67,13 @@ void give_up_if_unexposed(KeyLease& lease) {
 
 bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
   return lease.renewal_policy().is_unexposed() &&
-         lease.renewal_policy().since() > last_exposed_acquire(owner);
+         lease.renewal_policy().since() > newest_exposed_lease_time(owner);
 }
 
-/// The leases are yielded together. If the owner kept one, a competitor could take another and then
-/// deadlock with the owner by waiting for the kept one.
+/// The leases are given up together. If the owner gave up key A but kept key B, another client
+/// could take A and wait for B while the owner waits to get A back, which is a deadlock.
 void yield_outer_leases(const OwnerId& owner) {
-  const Clock::time_point last_exposed = last_exposed_acquire(owner);
+  const Clock::time_point last_exposed = newest_exposed_lease_time(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
     const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_exposed;
     if (must_stay || !lease->renewal_policy().is_unexposed()) continue;

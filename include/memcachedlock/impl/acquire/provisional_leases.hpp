@@ -1,5 +1,7 @@
-// Extends a lease that started with a short first lease before application code relies on it
-// (PROTOCOL.md, "Rules of growing leases").
+// Extends a provisional lease to its full duration before application code relies on it. A lease is
+// provisional if it started shorter than its full duration (so that a crashed holder blocks others
+// only briefly) and no application code has seen it yet. See PROTOCOL.md, "Rules of growing
+// leases".
 #pragma once
 
 #include <memory>
@@ -11,15 +13,17 @@
 
 namespace memcachedlock::detail {
 
-/// Prepares an owner's lease for the inner hold `inner`. Sends a request only if the lease is too
-/// short for that hold. Returns false if the lease is lost, or is provisional and could not be
-/// extended. If any other lease could not be extended, throws Unavailable or ServerError, and the
-/// lease keeps its old expiry.
-[[nodiscard]] bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease);
+/// Prepares an owner's lease for use by the nested acquire `inner`, and extends it if it is too
+/// short for that acquire. Returns false if the lease is lost, or if it is provisional and the
+/// extension failed. If the extension of a non-provisional lease fails, throws Unavailable or
+/// ServerError, and the lease keeps its old expiry.
+[[nodiscard]] bool prepare_lease_for_reentry(const LockSpec& inner,
+                                             const std::shared_ptr<KeyLease>& lease);
 
-/// Extends the calling thread's provisional leases before it acquires the fail-closed locks
-/// `wanted`. The leases remain provisional. Each extension is tried once, and background renewal
-/// takes over if it fails.
+/// Extends the calling thread's short provisional leases to their full duration before the thread
+/// acquires the fail-closed locks `wanted`. The leases still count as provisional, because no
+/// application code sees them. Each extension is tried once, and background renewal takes over if
+/// it fails.
 void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait);
 
 /// Sorts `leases` by key and extends them to their full length. The caller must have called

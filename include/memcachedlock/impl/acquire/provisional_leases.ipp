@@ -24,7 +24,8 @@ bool extend_to_full_length(KeyLeases leases, std::chrono::milliseconds min_lengt
 }  // namespace
 
 void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
-  // Every thread locks entry mutexes in key order, which prevents deadlock.
+  // Extending locks a mutex for each lease. All threads lock these mutexes in key order, which
+  // prevents deadlock.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
   try {
     (void)extend_to_full_length(leases, {});
@@ -33,14 +34,15 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   }
 }
 
-bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
+bool prepare_lease_for_reentry(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
   RenewalPolicy& policy = lease->renewal_policy();
   if (!policy.is_too_short_for(inner, lease->remaining())) {
     if (inner.relies_on_lease && policy.is_unexposed()) policy.expose();
     return true;
   }
 
-  // Stop the lease's growth first. Otherwise the extension would request only the next short term.
+  // Switch the lease to its full duration first. A lease that started short otherwise grows in
+  // steps, and the extension would request only the next step.
   policy.use_full_length();
   try {
     const auto min_length = inner.is_fail_open() ? policy.length() : inner.options.timeout;
@@ -51,19 +53,20 @@ bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
     throw;
   }
 
-  // Expose the lease only after the extension has succeeded, because later fail-open holds reenter
-  // an exposed lease without sending a request.
+  // Mark the lease as seen by the application only after the extension has succeeded. Later
+  // fail-open acquires assume that such a lease is long enough, and reenter it without sending a
+  // request.
   policy.expose();
   return true;
 }
 
-/// Without this extension, a stall could let a provisional lease expire, and a competitor could
-/// take its key and then wait for the fail-closed lock. If this thread then reentered that key, the
-/// two would deadlock even though both lock their keys in the same order.
+/// Without this extension, a short lease on key A could expire while this thread stalls. Another
+/// client could then take A and wait for the fail-closed lock B, which this thread holds. If this
+/// thread then tried to reenter A, the two would deadlock even though both lock A before B.
 void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
   std::erase_if(leases, [&](const auto& lease) {
-    // Leases that are about to be reentered are extended by expose_to() instead.
+    // Leases that are about to be reentered are extended by prepare_lease_for_reentry() instead.
     return std::ranges::any_of(wanted,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });

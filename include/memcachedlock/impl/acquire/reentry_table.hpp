@@ -1,5 +1,8 @@
 // Tracks the locks that each owner holds in this process, so that RLock and ZLock can be acquired
 // reentrantly without a request.
+//
+// Each nested acquisition of a lease is a hold. A reservation is a lease without holds that keeps
+// the key locked in memcached for its owner, who can resume it by acquiring the key again.
 #pragma once
 
 #include <array>
@@ -32,22 +35,23 @@ class ReentryTable {
 
   /// The result of enter(). `lease` is the owner's lease with its hold count incremented, or null
   /// if the owner has none.
-  struct Entered {
+  struct EnterResult {
     std::shared_ptr<KeyLease> lease = {};
-    /// The lease is a reservation. Until the caller calls put() or end_resume(), nobody else may
-    /// resume it or give it up.
+    /// The lease has no other holds and was kept reserved for the owner, so the caller must resume
+    /// it. Until the caller calls put() or abort_resume(), nobody else may resume or release it.
     bool is_reserved = false;
     /// Another thread of the owner is resuming the reservation: try again soon.
     bool is_busy = false;
     /// The lease is lost, so its hold count was not incremented.
     bool is_lost = false;
   };
-  /// Adds a hold to the owner's lease, if there is one. Throws SlotsDiffer or WouldDeadlock if the
-  /// owner holds the lock in a mode that does not cover the mode of `spec`.
-  Entered enter(const LockSpec& spec, const OwnerId& owner);
+  /// Increments the hold count of the owner's lease, if there is one. Throws SlotsDiffer or
+  /// WouldDeadlock if the mode in which the owner holds the lock does not allow reentry in the mode
+  /// of `spec` (for example, exclusive inside shared).
+  EnterResult enter(const LockSpec& spec, const OwnerId& owner);
   /// Ends a failed attempt to resume a reservation. The reservation stays in the table if it is
   /// still active.
-  void end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
+  void abort_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Whether the owner holds the lock, or has a reservation.
   bool has(const LockSpec& spec, const OwnerId& owner);
   /// Returns all leases on which the owner has a hold, including lost ones. Scans the whole table.
@@ -67,56 +71,57 @@ class ReentryTable {
   void drop_reservation(const LockSpec& spec, const OwnerId& owner);
 
  private:
-  struct Name;
-  struct NameView {
+  struct OwnerAndLock;
+  struct OwnerAndLockView {
     const LockSpec& lock;
     std::uint64_t number;    // The owner's OwnerId::number().
     std::string_view owner;  // The owner's name, which is empty for an unnamed owner.
 
-    NameView(const LockSpec& spec, const OwnerId& owner_id)
+    OwnerAndLockView(const LockSpec& spec, const OwnerId& owner_id)
         : lock(spec), number(owner_id.number()), owner(owner_id.name()) {}
-    NameView(const Name& name) : lock(*name.lock), number(name.number), owner(name.owner) {}
+    OwnerAndLockView(const OwnerAndLock& name)
+        : lock(*name.lock), number(name.number), owner(name.owner) {}
     [[nodiscard]] std::size_t hash() const {
       return lock.lock_hash() ^ std::hash<std::string_view>{}(owner) ^
              std::hash<std::uint64_t>{}(number);
     }
   };
-  struct Name {
+  struct OwnerAndLock {
     SharedSpec lock;
     std::uint64_t number;
     std::string owner;
   };
   struct Hash {
     using is_transparent = void;
-    std::size_t operator()(const NameView& name) const { return name.hash(); }
+    std::size_t operator()(const OwnerAndLockView& name) const { return name.hash(); }
   };
   struct Equal {
     using is_transparent = void;
-    bool operator()(const NameView& one, const NameView& other) const {
+    bool operator()(const OwnerAndLockView& one, const OwnerAndLockView& other) const {
       return one.number == other.number && one.owner == other.owner &&
              one.lock.is_same_lock(other.lock) &&
              one.lock.is_majority() == other.lock.is_majority();
     }
   };
-  using Leases = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
+  using Leases = std::unordered_map<OwnerAndLock, std::shared_ptr<KeyLease>, Hash, Equal>;
   struct Shard {
     Mutex mutex{Mutex::reentry};
     Leases leases MCL_GUARDED_BY(mutex);
   };
-  Shard& shard(const NameView& name) { return shards_[name.hash() % shards_.size()]; }
+  Shard& shard(const OwnerAndLockView& name) { return shards_[name.hash() % shards_.size()]; }
 
   std::array<Shard, 32> shards_;
 };
 
 /// Returns the error for an owner that tries to reenter a lock whose lease it has lost.
-[[nodiscard]] LeaseLost lost_in_outer_hold(const RoutedLock& lock);
+[[nodiscard]] LeaseLost enclosing_lease_lost_error(const RoutedLock& lock);
 
-/// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
-/// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that lease
-/// instead.
+/// Turns a lease that was kept reserved for the owner back into a held lease. Returns null if the
+/// reservation has ended, or if its lock mode does not allow reentry as `wanted`. If another thread
+/// of the owner has acquired the lock meanwhile, returns that thread's lease instead.
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved);
-/// Turns a lease into a reservation after its owner has released the last hold with
+/// Keeps the key reserved for the owner for `time`, after the owner has released its last hold with
 /// ReleaseMode::to_reserve. Releases the key if the reservation fails.
 void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time);

@@ -13,9 +13,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Holds a reservation that was dropped from the table, typically because its owner has acquired
-/// the lock again. The destructor sends a request to release it, so declare this object before
-/// locking the shard's mutex. The request then runs after the unlock.
+/// Releases a reserved lease that was dropped from the table, typically because its owner has
+/// acquired the lock again. The destructor sends the request, which must not run under the shard's
+/// mutex, so declare this object before locking that mutex.
 class DisplacedReservation {
  public:
   DisplacedReservation() = default;
@@ -35,14 +35,14 @@ class DisplacedReservation {
 };
 
 /// The downcast is safe because LockCore::reserve() rejects majority locks.
-SingleLease& reservable(KeyLease& lease) {
+SingleLease& as_single_lease(KeyLease& lease) {
   assert(!lease.spec().is_majority());
   return static_cast<SingleLease&>(lease);
 }
 
-/// Throws WouldDeadlock or SlotsDiffer, for an owner that requests a lock mode which the mode it
-/// already holds does not cover.
-[[noreturn]] void raise_not_covered(const RoutedLock& held_at, const LockSpec& wanted) {
+/// Throws WouldDeadlock or SlotsDiffer, for an owner that tries to reenter a lock in an
+/// incompatible mode (for example, exclusive inside shared).
+[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_at, const LockSpec& wanted) {
   const LockSpec& held = *held_at;
   const std::string& key = wanted.key.text();
   const std::string& server = held_at.server().name();
@@ -60,7 +60,7 @@ SingleLease& reservable(KeyLease& lease) {
 
 }  // namespace
 
-LeaseLost lost_in_outer_hold(const RoutedLock& lock) {
+LeaseLost enclosing_lease_lost_error(const RoutedLock& lock) {
   LeaseLost error(fmt::format("the lease on \"{}\" was lost further out, in an enclosing lock; "
                               "release all nesting levels before acquiring it again",
                               lock->key.text()),
@@ -73,8 +73,8 @@ ReentryTable& ReentryTable::instance() {
   return owners.get();
 }
 
-ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& owner) {
-  const NameView name(spec, owner);
+ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerId& owner) {
+  const OwnerAndLockView name(spec, owner);
   Shard& table_shard = shard(name);
   const MutexLock lock(table_shard.mutex);
   const auto found = table_shard.leases.find(name);
@@ -88,13 +88,13 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
     return {.lease = lease, .is_reserved = true};
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
-  if (!lease->spec().covers(spec)) raise_not_covered(lease->routed_lock(), spec);
+  if (!lease->spec().covers(spec)) raise_incompatible_reentry(lease->routed_lock(), spec);
   ++lease->reentry.hold_count;
   return {.lease = lease};
 }
 
-void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const NameView name(lease->spec(), owner);
+void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
+  const OwnerAndLockView name(lease->spec(), owner);
   Shard& table_shard = shard(name);
   DisplacedReservation displaced;
   const MutexLock lock(table_shard.mutex);
@@ -111,7 +111,7 @@ void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLea
 }
 
 bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
-  const NameView name(spec, owner);
+  const OwnerAndLockView name(spec, owner);
   Shard& table_shard = shard(name);
   const MutexLock lock(table_shard.mutex);
   return table_shard.leases.contains(name);
@@ -130,7 +130,7 @@ std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& ow
 }
 
 bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const NameView name(lease->spec(), owner);
+  const OwnerAndLockView name(lease->spec(), owner);
   Shard& table_shard = shard(name);
   const MutexLock lock(table_shard.mutex);
   const auto found = table_shard.leases.find(name);
@@ -140,19 +140,20 @@ bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyL
 
 std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
                                             const std::shared_ptr<KeyLease>& lease) {
-  const NameView name(lease->spec(), owner);
+  const OwnerAndLockView name(lease->spec(), owner);
   Shard& table_shard = shard(name);
   DisplacedReservation displaced;
   const MutexLock lock(table_shard.mutex);
   auto found = table_shard.leases.find(name);
   if (found == table_shard.leases.end()) {
-    Name stored_name{lease->routed_lock().spec(), name.number, std::string(name.owner)};
+    OwnerAndLock stored_name{lease->routed_lock().spec(), name.number, std::string(name.owner)};
     found = table_shard.leases.emplace(std::move(stored_name), nullptr).first;
   }
   std::shared_ptr<KeyLease>& entry = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
-    // enter() has already counted this hold. The count cannot simply be reset, because other
-    // threads of the owner may have reentered the lease since it was resumed.
+    // The lease is a resumed reservation, for which enter() has already incremented the hold count.
+    // Do not reset the count, because other threads of the owner may have reentered the lease
+    // since.
     if (entry == lease) return entry;
     --lease->reentry.hold_count;
   }
@@ -164,7 +165,7 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
 
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                          ReleaseMode intent) {
-  const NameView name(lease->spec(), owner);
+  const OwnerAndLockView name(lease->spec(), owner);
   Shard& table_shard = shard(name);
   const MutexLock lock(table_shard.mutex);
   assert(lease->reentry.hold_count > 0);
@@ -177,7 +178,7 @@ bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& 
 }
 
 void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const NameView name(lease->spec(), owner);
+  const OwnerAndLockView name(lease->spec(), owner);
   Shard& table_shard = shard(name);
   const MutexLock lock(table_shard.mutex);
   const auto found = table_shard.leases.find(name);
@@ -188,7 +189,7 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
 }
 
 void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) {
-  const NameView name(spec, owner);
+  const OwnerAndLockView name(spec, owner);
   Shard& table_shard = shard(name);
   const auto breaker_scope = spec.breaker_scope();
   DisplacedReservation displaced;
@@ -207,18 +208,18 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
   try {
     if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
     if (reserved->spec().covers(wanted)) {
-      is_resumed = reservable(*reserved).resume(wanted.options.timeout);
+      is_resumed = as_single_lease(*reserved).resume(wanted.options.timeout);
     } else {
       reserved->remove_now();
     }
     if (is_resumed) current = table.put(owner, reserved);
   } catch (...) {
-    table.end_resume(owner, reserved);
+    table.abort_resume(owner, reserved);
     if (is_resumed) reserved->remove_async();
     throw;
   }
   if (!is_resumed) {
-    table.end_resume(owner, reserved);
+    table.abort_resume(owner, reserved);
     return nullptr;
   }
   // Another thread of the owner may have acquired the lock meanwhile.
@@ -238,7 +239,7 @@ void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
     lease->remove_async();
     return ReentryTable::instance().forget(owner, lease);
   }
-  if (reservable(*lease).reserve(time, std::move(forget))) {
+  if (as_single_lease(*lease).reserve(time, std::move(forget))) {
     // If another thread of the owner has acquired the lock meanwhile, the owner will reenter that
     // lease, so this reservation would never be resumed.
     if (ReentryTable::instance().is_abandoned(owner, lease)) lease->remove_now();

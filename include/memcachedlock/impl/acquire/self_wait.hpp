@@ -1,8 +1,9 @@
-// Tracks which leases a thread holds while it waits, either on the same lock (through another lock
-// object) or on other locks.
+// Tracks the leases that each thread holds, in order to detect a thread that waits for a lock which
+// it already holds through another lock object (a self-wait), or that waits while holding other
+// locks.
 //
-// Such a wait causes a warning rather than an error, because another thread may still release those
-// lock objects.
+// Such a wait causes a warning rather than an error, because another thread may still release the
+// locks that the waiting thread acquired.
 #pragma once
 
 #include <memory>
@@ -16,9 +17,9 @@ namespace memcachedlock::detail {
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Returns a lease of the calling thread that may block it from acquiring `wanted`, or null. A read
-/// lease counts, because it blocks a second read once a writer has queued between them. Semaphore
-/// slots do not count against each other, because one thread often acquires slots on behalf of
-/// others.
+/// lock can block a second read lock, because a writer may have queued between the two. A semaphore
+/// slot is not considered to block another slot, because one thread often acquires slots on behalf
+/// of other threads.
 [[nodiscard]] std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept;
 
 /// Returns the calling thread's most recently acquired lease that is still held and belongs to a
@@ -30,11 +31,13 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// Like leases_acquired_by_thread(), but omits leases whose lock object has been moved, because
 /// another thread may own them now.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
-/// Returns the subset of own_leases() that is provisional and still growing.
+/// Returns those of own_leases() that are provisional (shorter than their full duration and not yet
+/// seen by application code) and whose renewals still request less than the full duration.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_provisional_leases();
 
-/// Records the wait for `wanted` as the likely cause in case the thread loses another lease.
-/// Applies to leases without automatic renewal for which `waited` is at least half of their length.
+/// Prepares a helpful error message in case one of the thread's other leases expires while the
+/// thread waits for `wanted`. The wait is recorded as the likely cause on each lease that is not
+/// renewed automatically and whose duration is at most twice `waited`.
 void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.

@@ -9,7 +9,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// Lets a fail-closed acquire skip the scan of the thread's leases, of which there may be thousands.
+// If this is false, own_provisional_leases() skips scanning the thread's leases, of which there may
+// be thousands.
 thread_local bool may_have_provisional_lease = false;
 
 /// Calls `f` for each of the calling thread's leases on locks other than `wanted`, in acquisition

@@ -1,4 +1,8 @@
 // Acquires a key on one server, either as an ordinary lock or as one replica of a majority lock.
+//
+// Waiters queue in two places. The threads of one process line up in its local queue
+// (waiting/local_queue.hpp), and the thread at the front represents them in the queue in memcached,
+// where its place is called a queue entry.
 #pragma once
 
 #include <optional>
@@ -12,27 +16,27 @@
 
 namespace memcachedlock::detail {
 
-/// Waits in the local queue, polls memcached once it reaches the front, and backs off between
-/// polls.
+/// Acquires one key on one server. If the key is contended, waits behind the other threads of this
+/// process (in the local queue), and then polls memcached with backoff.
 class SingleAcquire final : public KeyAcquire {
  public:
   SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
-  /// Sends a request to leave the record's queue, unless abandon() was called.
+  /// Sends a request to leave the queue in memcached, unless abandon() was called.
   ~SingleAcquire() override;
 
   void abandon() noexcept override;
   [[nodiscard]] Server& server() const override { return joint_acquire_.server(); }
 
-  /// Returns the contender if its first request may be batched with those of other keys before the
-  /// first step (Contender::prefetch()), and null otherwise. The first step then handles the
-  /// response.
+  /// Lets a multi-key lock send the first requests for all its keys in one round trip
+  /// (Contender::prefetch()). Returns the Contender that builds this key's request, or null if the
+  /// key must not be included. The first step of this acquire then handles the response.
   [[nodiscard]] Contender* contender_to_prefetch();
   /// Returns the contender if it has a prefetched response that no step has handled yet, or null.
   [[nodiscard]] Contender* prefetched_contender() noexcept;
 
  private:
-  /// The outcome of an attempt. `paused` means waiting for the restart pause, which never times
-  /// out.
+  /// The outcome of an attempt. `paused` means that the acquire is waiting for the restart pause
+  /// (the 1.5 s in which only earlier holders may lock), during which it cannot time out.
   enum class Step { retry_now, wait, paused, done };
   /// How the acquire spends the time until its next step.
   enum class Sleep {
@@ -41,10 +45,11 @@ class SingleAcquire final : public KeyAcquire {
     until_poll,
     /// Sleeps until the local queue wakes it.
     in_local_queue,
-    /// Does not sleep. An asynchronous acquire continues immediately in another server's pool.
+    /// Does not sleep, because an asynchronous acquire was redirected to another server and
+    /// continues immediately in that server's thread pool.
     none
   };
-  /// What happens to this acquire's entry in the record's queue when it leaves the local queue.
+  /// What happens to this acquire's place in the queue in memcached when it leaves the local queue.
   enum class QueueEntryPolicy {
     pass_to_next_thread,  ///< The next thread in the local queue adopts the entry.
     keep_during_outage    ///< The acquire keeps the entry and stays outside the local queue.
@@ -61,15 +66,16 @@ class SingleAcquire final : public KeyAcquire {
   std::optional<Clock::time_point> run_step(bool cancelled);
   /// Returns false if this step must not send a request to memcached.
   [[nodiscard]] bool prepare_attempt();
-  /// Makes one attempt and handles its errors. The argument is a lock that another thread has
-  /// handed over, or null.
+  /// Makes one attempt and handles its errors. `handed_over` is a lock that another thread of this
+  /// process has passed directly to this acquire, or null.
   Step attempt(HandedOverLock* handed_over);
   Step try_acquire(HandedOverLock* handed_over);
   Step handle_result(JointAcquire::Result&& result);
 
-  /// Returns whether the acquire may wait in the local queue. An acquire whose owner is shared with
-  /// other threads or processes may not, because it could become able to reenter the lock while the
-  /// waiters ahead of it are still blocked.
+  /// Returns whether the acquire may wait behind other threads in the local queue. It may not if
+  /// its owner is shared with other threads or processes. One of those could get the lock, which
+  /// would let this acquire reenter it, but the acquire would be stuck behind waiters that are
+  /// still blocked.
   [[nodiscard]] bool uses_local_queue() const;
   /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
   /// instead of sending a request.
@@ -88,21 +94,21 @@ class SingleAcquire final : public KeyAcquire {
   [[noreturn]] void end_as_cancelled();
   /// Reports the timeout. If the last attempt failed because of an outage, rethrows that error.
   void end_as_timed_out();
-  /// Leaves the local queue. Returns the entry in the record's queue if no other thread adopts it,
-  /// in which case the caller must remove it.
+  /// Leaves the local queue. If the process has a place in the queue in memcached that no other
+  /// thread takes over, returns that place, and the caller must remove it.
   std::optional<QueueEntry> leave_local_queue() noexcept;
 
   const OwnerId& owner_;
-  // Owns the Contender, and adds a second home server during a server list change.
+  // Sends the requests, to two servers if a server list change requires that.
   JointAcquire joint_acquire_;
   // This acquire's place in the local queue, if it has joined.
   std::optional<LocalQueue::Waiter> waiter_;
   QueueEntryPolicy entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
   Backoff backoff_;
-  // Whether the current attempt must continue in another server's pool (Sleep::none).
+  // Whether the current attempt must continue in the thread pool of another server.
   bool is_redirected_ = false;
-  // Whether a request has been sent, which rules out a late attempt in
-  // is_too_late_for_async_attempt().
+  // Whether a request has been sent. If so, an asynchronous acquire sends no further request after
+  // its deadline.
   bool has_sent_request_ = false;
   // The error of the last attempt, while the acquire is retrying through an outage.
   std::exception_ptr outage_;

@@ -5,10 +5,10 @@
 // key takes a single step, in which run_step(), attempt() and try_acquire() lead to
 // handle_result(), which creates the lease.
 //
-// If the key is held, the thread joins the local queue of its process. Only the thread at the front
-// joins the record's queue and polls. A reader further back may send one request after a reader
-// ahead of it has acquired the lock. A holder in this process may also hand the lock directly to
-// the thread at the front.
+// If the key is held, the thread joins the local queue, in which the threads of one process line
+// up. Only the thread at the front joins the queue in memcached and polls. A reader further back
+// may send one request after a reader ahead of it has acquired the lock. A holder in this process
+// may also hand the lock directly to the thread at the front.
 #include "single_acquire.hpp"
 
 #include <algorithm>
@@ -32,11 +32,11 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// Returns whether an acquire should join the local queue before sending a request, because other
-/// threads hold or want the lock. A direct request would either fail or jump the queue, and many
-/// threads that start at once would each need a connection. An acquire whose deadline has passed
-/// joins only if there are already waiters, because it has no time to wait for the response to
-/// another thread's request.
+/// Returns whether an acquire should line up in the local queue before sending a request, because
+/// other threads of this process hold or want the lock. A direct request would either fail or
+/// overtake those threads, and many threads that start at once would each need a connection. An
+/// acquire whose deadline has passed has no time to wait for the response to another thread's
+/// request, so it lines up only if the local queue already has waiters.
 bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
   if (wait.is_over()) return false;
@@ -44,8 +44,8 @@ bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
 }
 
 /// Creates the lease for a lock that was granted at one or two servers. Starts background renewal
-/// if the options request it, if the grant is still unconfirmed, or if the lease starts shorter
-/// than its `timeout`.
+/// if the options request it, if this client has not yet acknowledged to memcached that it got the
+/// lock, or if the lease starts shorter than its `timeout`.
 std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&& second) {
   const RoutedLock lock = first.lock;
   const bool must_renew = lock->options.renew || !first.confirmed;
@@ -68,8 +68,8 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
     if (second && !second->acquisition_id.empty()) second->remove_async();
     // NOLINTEND(*-use-after-move)
     if (lease) lease->remove_now();
-    const auto* const no_thread = dynamic_cast<const std::system_error*>(&error);
-    if (no_thread != nullptr) raise_no_thread(lock, *no_thread);
+    const auto* const thread_error = dynamic_cast<const std::system_error*>(&error);
+    if (thread_error != nullptr) raise_no_thread(lock, *thread_error);
     throw;
   }
 }
@@ -85,9 +85,9 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitC
 // One step
 
 std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
-  // Steps that are queued behind each other, in a pool or a local queue, share one network timeout.
-  // Once a request has timed out, the Server fails the steps that were already waiting with the
-  // same error, instead of letting each time out in turn.
+  // Acquires that are queued behind each other, in a thread pool or a local queue, must not each
+  // wait for a full network timeout of a hung server. With a FailFastScope, this step fails
+  // immediately if another request to the server has timed out since the step became due.
   std::optional<FailFastScope> scope;
   if (wait().mode == WaitMode::event_loop || waiter_) scope.emplace(due_);
 
@@ -115,7 +115,7 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
         .stop = cancelled || is_notified,
-        .queued = joint_acquire_.has_first_home() || joint_acquire_.is_queued()};
+        .queued = joint_acquire_.is_held_at_first_server_only() || joint_acquire_.is_queued()};
     std::optional<Handoff> handoff;
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
@@ -148,7 +148,8 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
 bool SingleAcquire::prepare_attempt() {
   if (is_redirected_) {
-    // This step continues the previous attempt in another server's pool.
+    // The previous step was redirected to another server, and this step continues the same attempt
+    // in that server's thread pool.
     is_redirected_ = false;
     return true;
   }
@@ -156,9 +157,9 @@ bool SingleAcquire::prepare_attempt() {
   if (!waiter_) return true;
   if (!waiter_->may_poll()) return false;
 
-  // A thread that gives up leaves its queue entry to the next thread, so that the process keeps its
-  // position in the record's queue.
-  if (!joint_acquire_.has_first_home()) {
+  // Take over the place in the queue in memcached that an earlier thread left when it gave up, so
+  // that this process does not have to queue again at the back.
+  if (!joint_acquire_.is_held_at_first_server_only()) {
     if (auto queue_entry = waiter_->take_queue_entry())
       joint_acquire_.adopt_queue_entry(*std::move(queue_entry));
   }
@@ -177,7 +178,8 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* handed_over) {
 
 SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* handed_over) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
-  // others of its process. Both cases were ruled out before a prefetch.
+  // other threads of its process. If the request was already sent in a batch,
+  // contender_to_prefetch() has ruled out both cases.
   if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
@@ -197,7 +199,8 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* handed_over) {
     if (!waiter_) stats.begin_request();
     auto result = joint_acquire_.try_acquire(
         handed_over != nullptr ? Contender::Queueing{} : normal_queueing, handed_over);
-    // An exception skips this call, and the in-flight flag then expires after 1 s.
+    // If the request throws, end_request() is skipped. That is harmless, because the key stops
+    // counting as having a request in flight after 1 s.
     if (!waiter_) stats.end_request();
 
     const Step step = handle_result(std::move(result));
@@ -217,8 +220,9 @@ SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) 
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&result))
     return wait_for_guard(*guarded);
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&result)) {
-    const bool has_time = delay->until < wait().deadline.value_or(Clock::time_point::max());
-    return has_time ? pause_for(delay->until - Clock::now()) : Step::retry_now;
+    const bool ends_before_deadline =
+        delay->until < wait().deadline.value_or(Clock::time_point::max());
+    return ends_before_deadline ? pause_for(delay->until - Clock::now()) : Step::retry_now;
   }
 
   // The remaining two results occur only during a server list change.
@@ -248,9 +252,9 @@ bool SingleAcquire::queues_behind_other_threads() {
   return true;
 }
 
-/// Decides whether the next request may join the record's queue. A process has one entry there,
-/// which belongs to the thread at the front of its local queue, so a thread that is allowed to use
-/// the local queue must join that first.
+/// Decides whether the next request may join the queue in memcached. The threads in a local queue
+/// share one place there, which belongs to the thread at the front. A thread that can use the local
+/// queue must therefore reach its front before it may queue in memcached.
 Contender::Queueing SingleAcquire::queueing() const {
   const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
   const bool may_queue = wait().mode != WaitMode::no_wait && may_own_queue_entry;
@@ -263,8 +267,9 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
   notify_contended();
   if (!uses_local_queue() || waiter_) return pause_for(backoff_.after(contention, Clock::now()));
 
-  // The first attempt bypassed the local queue. Join it now and retry without a pause, because the
-  // thread at its front may join the record's queue.
+  // The first attempt was made without joining the local queue, so it could not join the queue in
+  // memcached either. Join the local queue now and retry without a pause, so that this thread
+  // queues in memcached right away if it is at the front.
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   return pause_for({});
 }
@@ -272,9 +277,10 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
-  // A waiter behind others sleeps until it reaches the front, so it must not keep the key at its
-  // first home server meanwhile.
-  if (waiter_ && !waiter_->is_at_front()) joint_acquire_.give_up_first_home();
+  // A waiter that is behind others may sleep for a long time. If it holds the key at the first of
+  // two servers (during a server list change), it must release the key so as not to block other
+  // clients.
+  if (waiter_ && !waiter_->is_at_front()) joint_acquire_.release_at_first_server();
   return Step::wait;
 }
 
@@ -283,23 +289,25 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuar
   // setting and must not be delayed by ours.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
-  // An inner hold must extend its enclosing leases, or they could expire while it waits. A lease
-  // that has been yielded is still in the table, so the hold still counts as an inner one.
-  const bool is_inner = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
+  // If the owner already holds this key, the acquire is nested, and it must extend the owner's
+  // enclosing leases so that they do not expire during the wait. The acquire still counts as nested
+  // after the enclosing lease has been given up, because that lease stays in the ReentryTable.
+  const bool is_nested = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
   const bool will_wait = guarded.is_restart_pause || !wait().is_over();
   poll_at_ = guarded.until;
-  if (is_inner && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
-  if (is_inner) wait().has_waited_for_server = true;
+  if (is_nested && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
+  if (is_nested) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
-  // The restart pause does not count against the wait timeout, so even a try_lock() tries again
-  // after it.
+  // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
+  // wait timeout, so even a try_lock() tries again after it.
   if (guarded.is_restart_pause) {
     has_sent_request_ = false;
     return wait().wait_for_restart_pause(guarded.until) ? Step::paused : Step::wait;
   }
   if (!spec().is_replica) {
-    // Replicas are excluded because MajorityAcquire polls all of its servers itself.
+    // The replicas of a majority lock skip this, because MajorityAcquire polls all of its servers
+    // itself.
     poll_restarted_server(spec().cluster, server(), guarded.until);
     warn_of_guard();
   }
@@ -323,7 +331,7 @@ bool SingleAcquire::is_too_late_for_async_attempt() const {
 // Errors
 
 SingleAcquire::Step SingleAcquire::handle_error(const Error& error) {
-  joint_acquire_.give_up_first_home();
+  joint_acquire_.release_at_first_server();
   if (is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error))
     notify_given_up(GiveUp::refused, error.what());
   const bool is_server_failure =
@@ -352,8 +360,8 @@ SingleAcquire::Step SingleAcquire::handle_error(const Error& error) {
 }
 
 /// Schedules a retry during an outage. The acquire leaves the local queue, because the threads
-/// behind it may not want to wait for the server to recover. It rejoins after the next response,
-/// unless it already has an entry in the record's queue.
+/// behind it may not want to wait for the server to recover. It rejoins the local queue once the
+/// server responds again, unless it already has a place in the queue in memcached.
 SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
   if (!wait().is_over()) warn_of_outage(error);
   outage_ = std::current_exception();
@@ -373,7 +381,7 @@ SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
 // Giving up
 
 void SingleAcquire::end_as_cancelled() {
-  joint_acquire_.give_up_first_home();
+  joint_acquire_.release_at_first_server();
   notify_given_up(GiveUp::cancelled);
   raise_cancelled(routed_lock());
 }
@@ -383,7 +391,7 @@ void SingleAcquire::end_as_timed_out() {
     notify_given_up(GiveUp::unavailable);
     std::rethrow_exception(outage_);
   }
-  joint_acquire_.give_up_first_home();
+  joint_acquire_.release_at_first_server();
   joint_acquire_.shorten_unconfirmed_grants();
   notify_given_up(GiveUp::timed_out);
 }
@@ -391,13 +399,13 @@ void SingleAcquire::end_as_timed_out() {
 SingleAcquire::~SingleAcquire() {
   (void)detect_fork();
   if (outage_) SingleAcquire::abandon();
-  joint_acquire_.give_up_first_home();
+  joint_acquire_.release_at_first_server();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
 
 void SingleAcquire::abandon() noexcept {
   (void)detect_fork();
-  joint_acquire_.give_up_first_home();
+  joint_acquire_.release_at_first_server();
   if (const auto queue_entry = leave_local_queue()) {
     schedule_removal(queue_entry->lock, queue_entry->acquisition_id, WasStored::yes);
   }
@@ -414,9 +422,9 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  const bool leaves_entry = entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+  const bool passes_queue_entry_on = entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
   auto leftovers =
-      waiter_->dequeue(leaves_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
+      waiter_->dequeue(passes_queue_entry_on ? joint_acquire_.detach_queue_entry() : std::nullopt,
                        result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
@@ -429,8 +437,9 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
 
 Contender* SingleAcquire::contender_to_prefetch() {
   if (spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
-  // Other holders recently shared the lock, so a prefetched `add` would fail. The first step joins
-  // them by appending a log operation instead.
+  // This process recently saw the lock held with room for more holders. Its item probably still
+  // exists, so the `add` command of a prefetch would fail. The first step appends to the item
+  // instead.
   if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
   return &joint_acquire_.contender();

@@ -16,13 +16,13 @@ struct Contention {
   std::string holder;  ///< Identifies the holder. Changes when the holder or its lease changes.
   HoldStatistics hold;
   std::chrono::nanoseconds round_trip{0};  ///< Round-trip time of the request that read the record.
-  /// The number of waiters ahead of us in the record's queue, or nullopt if we are not queued.
+  /// The number of waiters ahead of us in the queue in memcached, or nullopt if we are not queued.
   std::optional<std::size_t> queue_position;
   /// Whether the holder is in this process, in which case its release wakes the waiter.
   bool local = false;
   /// Whether the waiter will be notified when it is granted the lock.
   bool notifiable = false;
-  /// The latest time for the next poll, because an entry ahead of ours may expire then.
+  /// The latest time for the next poll, because a holder or waiter ahead of us may expire then.
   Clock::time_point poll_by = Clock::time_point::max();
 };
 
@@ -40,9 +40,9 @@ class Backoff {
   /// Returns how long to pause after a poll that observed `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
 
-  /// The maximum pauses for the first waiter in the queue and for those behind it. Waiters must
-  /// poll often enough to notice in time that they were granted the lock, or that entries ahead of
-  /// them have expired.
+  /// The maximum pauses for the first waiter in the queue in memcached and for those behind it.
+  /// Waiters must poll often enough to notice in time that they got the lock, or that a holder or
+  /// waiter ahead of them has expired.
   static constexpr std::chrono::milliseconds max_pause_of_next{250};
   static constexpr std::chrono::milliseconds max_pause_in_queue{500};
 
@@ -50,8 +50,8 @@ class Backoff {
   using Time = Clock::time_point;
   Clock::duration base_pause(const Contention& contention, Time now);
   Clock::duration while_notifiable(const Contention& contention);
-  Clock::duration while_queued(const Contention& contention, Time now);
-  Clock::duration while_not_queued(const Contention& contention);
+  Clock::duration pause_while_queued(const Contention& contention, Time now);
+  Clock::duration pause_while_not_queued(const Contention& contention);
 
   const Clock::duration max_interval_;
   std::string last_holder_;

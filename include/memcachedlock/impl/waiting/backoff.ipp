@@ -24,16 +24,16 @@ Clock::duration Backoff::after(const Contention& contention, Time now) {
 Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.holder != last_holder_) holder_seen_at_ = now;
   if (contention.queue_position && contention.notifiable) return while_notifiable(contention);
-  if (contention.queue_position && !contention.local) return while_queued(contention, now);
+  if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
   last_position_.reset();
   if (contention.local)
     return max_interval_;  // A holder in this process wakes the waiter on release.
-  return while_not_queued(contention);
+  return pause_while_not_queued(contention);
 }
 
-/// A waiter that can be notified polls only in case the notification is lost. It polls once its
-/// grant is long overdue, and then doubles the pause for as long as the holder and its own position
-/// stay the same.
+/// A waiter that can be notified polls only in case the notification is lost. It first polls long
+/// after it expected to get the lock, and then doubles the pause for as long as the holder and its
+/// own queue position stay the same.
 Clock::duration Backoff::while_notifiable(const Contention& contention) {
   assert(contention.queue_position);
   constexpr int overdue_factor = 4;
@@ -51,9 +51,9 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   return current_pause_;
 }
 
-/// Without notifications, a waiter polls more often the nearer it is to the front, and less often
-/// the longer the holder is overdue.
-Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
+/// Without notifications, a waiter polls more often the nearer it is to the front of the queue, and
+/// less often the longer the current holder has held the lock.
+Clock::duration Backoff::pause_while_queued(const Contention& contention, Time now) {
   assert(contention.queue_position);
   last_holder_ = contention.holder;
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
@@ -65,9 +65,9 @@ Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
                   max_pause);
 }
 
-/// A waiter that is not in the record's queue (for example, because the queue is full) uses
+/// A waiter that is not in the queue in memcached (for example, because the queue is full) uses
 /// exponential backoff. Jitter keeps such waiters from all polling at once.
-Clock::duration Backoff::while_not_queued(const Contention& contention) {
+Clock::duration Backoff::pause_while_not_queued(const Contention& contention) {
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const Clock::duration max_pause = std::min<Clock::duration>(max_interval_, max_pause_in_queue);
   current_pause_ = std::min(current_pause_.count() == 0 ? hold : current_pause_ * 3 / 2, max_pause);

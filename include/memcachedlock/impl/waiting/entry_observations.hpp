@@ -1,9 +1,11 @@
-// Tracks how long this process has seen each entry of a lock's record unchanged, which is used to
-// detect dead holders and waiters.
+// Detects dead holders and waiters by tracking how long this process has seen them unchanged. A
+// lock's value in memcached (its record) has one entry per holder and waiter, and a live client
+// keeps updating its entry.
 //
-// The observations are shared by all acquires in the process, because a try_lock() reads the record
-// only once. A delayed response to another thread may restart an entry's timer. That is safe,
-// because it can only postpone the entry's removal.
+// The observations are shared by all acquires in the process, because a single try_lock() reads the
+// record only once and so could never see that an entry has stopped changing. A delayed response to
+// another thread may restart an entry's timer. That is safe, because it can only postpone the
+// entry's removal.
 #pragma once
 
 #include <chrono>
@@ -16,23 +18,25 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how long a waiter that was granted the lock may take to confirm the grant. The lower
-/// bound gives the waiters behind it enough time to show that they are alive.
+/// Returns how long a waiter may take to acknowledge that it got the lock before others consider it
+/// dead. The result has a lower bound, because the waiters behind it need that same period to show
+/// that they are alive.
 [[nodiscard]] std::chrono::milliseconds confirmation_timeout(const Entry& entry);
 
-/// Records the entries of `found`, which was read just before `now`. Returns, for each entry, the
-/// time since which it has been seen with the same COUNT and in the same role (holder or waiter).
-/// Waiters are tracked only while some holder has not confirmed its grant. Thread-safe.
+/// Records the holders and waiters in `found`, which was read just before `now`. Returns, for each
+/// of them, the time since which it has been seen with the same update counter (Entry::count) and
+/// in the same role (holder or waiter). Waiters are tracked only while some holder has not yet
+/// acknowledged that it got the lock. Thread-safe.
 [[nodiscard]] std::vector<Clock::time_point> observe_entries(const RoutedLock& lock,
                                                              const Record& found,
                                                              Clock::time_point now);
 
-/// Returns true if observe_entries() has seen the same first holder for at least `time`, regardless
-/// of renewals. Returns true only once per hold.
-[[nodiscard]] bool take_long_hold_notice(const RoutedLock& lock, Clock::duration time);
+/// Returns true if the lock's first holder has been the same for at least `time`, according to
+/// observe_entries(). Returns true only once per holder, so that the caller warns only once.
+[[nodiscard]] bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time);
 
-/// Returns the start of the current period of contention, during which this process has polled the
-/// record without a long gap.
+/// Returns since when this process has been polling the lock without a long gap, which is taken as
+/// the start of the current period of contention.
 [[nodiscard]] Clock::time_point contended_since(const RoutedLock& lock) noexcept;
 
 /// Returns HOST:PID:THREAD of the most recently seen first holder, or an empty string if none is

@@ -16,7 +16,7 @@ namespace {
 struct EntryObservation {
   std::string acquisition_id = "-";
   std::uint64_t count = 0;
-  bool holds = false;
+  bool is_holder = false;
   Clock::time_point since{};
 };
 
@@ -49,8 +49,8 @@ struct EntryObservations {
 
   Mutex mutex;
   std::size_t eviction_threshold MCL_GUARDED_BY(mutex) = 1'000;
-  /// A hash collision is harmless. The two items have different acquisition ids, so they only
-  /// restart each other's timers.
+  /// Indexed by a hash of the item name. A collision is harmless, because the holders of two locks
+  /// have different acquisition ids, so the locks only restart each other's timers.
   std::unordered_map<std::size_t, RecordObservation> by_item MCL_GUARDED_BY(mutex);
 };
 
@@ -65,18 +65,18 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   std::vector since(found.entries.size(), now);
   if (found.entries.empty()) return since;
   const auto holders = std::span(found.entries).first(found.holders());
-  const auto granted = std::ranges::find(holders, false, &Entry::confirmed);
-  const bool watches_waiters = granted != holders.end();
-  const std::size_t watched = watches_waiters ? found.entries.size() : holders.size();
+  const auto unconfirmed_holder = std::ranges::find(holders, false, &Entry::confirmed);
+  const bool tracks_waiters = unconfirmed_holder != holders.end();
+  const std::size_t tracked_count = tracks_waiters ? found.entries.size() : holders.size();
 
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
   RecordObservation& last = observations.of(lock, now);
-  // If this process or the server was stalled, waiters may have had no chance to write, so restart
-  // their timers.
-  if (watches_waiters && now - last.observed_at > confirmation_timeout(*granted) / 2)
+  // A long gap since our last poll suggests that this process or the server was stalled. The
+  // waiters may then have had no chance to show that they are alive, so restart their timers.
+  if (tracks_waiters && now - last.observed_at > confirmation_timeout(*unconfirmed_holder) / 2)
     std::erase_if(last.entries,
-                  [](const EntryObservation& seen_before) { return !seen_before.holds; });
+                  [](const EntryObservation& seen_before) { return !seen_before.is_holder; });
 
   // An active waiter polls more often than this, so a longer gap means that contention had ended.
   constexpr std::chrono::seconds contention_gap{2};
@@ -87,26 +87,26 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   if (!has_same_holder) last.holder_since = now;
 
   auto unmatched = last.entries.begin();
-  for (std::size_t index = 0; index < watched; ++index) {
+  for (std::size_t index = 0; index < tracked_count; ++index) {
     const Entry& entry = found.entries[index];
-    const bool holds = index < holders.size();
+    const bool is_holder = index < holders.size();
     const auto previous =
         std::find_if(unmatched, last.entries.end(), [&](const EntryObservation& seen_before) {
           return entry.has_id(seen_before.acquisition_id);
         });
     if (previous != last.entries.end()) {
-      if (previous->count == entry.count && previous->holds == holds)
+      if (previous->count == entry.count && previous->is_holder == is_holder)
         since[index] = previous->since;
       unmatched = previous + 1;
     }
   }
-  last.entries.resize(watched);
-  for (std::size_t index = 0; index < watched; ++index) {
+  last.entries.resize(tracked_count);
+  for (std::size_t index = 0; index < tracked_count; ++index) {
     EntryObservation& seen = last.entries[index];
     // Assigning in place reuses the string's buffer.
     seen.acquisition_id = found.entries[index].acquisition_id;
     seen.count = found.entries[index].count;
-    seen.holds = index < holders.size();
+    seen.is_holder = index < holders.size();
     seen.since = since[index];
   }
   last.holder = holders.front().label();
@@ -114,7 +114,7 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   return since;
 }
 
-bool take_long_hold_notice(const RoutedLock& lock, Clock::duration time) {
+bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time) {
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
   RecordObservation& last = observations.of(lock, Clock::now());

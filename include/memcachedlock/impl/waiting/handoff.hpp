@@ -1,4 +1,6 @@
-// The hand-over of a lock to the next waiter of the same process.
+// The data that a holder passes to the next waiter of the same process when it hands a lock over
+// directly, without releasing it. The record is the lock's value in memcached, with one entry per
+// holder and waiter.
 #pragma once
 
 #include <chrono>
@@ -22,8 +24,8 @@ struct Cohort {
 
 struct Granted;
 
-/// The state that the receiving thread needs to hold the lock. The record already lists the
-/// receiver as a holder.
+/// The state that the receiving thread needs to hold the lock. Memcached already lists the receiver
+/// as a holder.
 struct Handoff {
   /// The server that stores the record.
   Server* server = nullptr;
@@ -35,13 +37,14 @@ struct Handoff {
   Clock::time_point started{};
   /// The lease duration that was written.
   std::chrono::milliseconds lease{0};
-  /// The END field that was written.
+  /// The expiry time that was written in the receiver's entry.
   std::int64_t end = 0;
-  /// Whether the write also set the item's expiry.
+  /// Whether the write also set the TTL of the memcached item.
   bool with_expiry = false;
   Cohort cohort;
-  /// The previous holder's entry, if it is reused without a write. In that case, `server` and
-  /// `acquisition_id` are the only other fields that are valid.
+  /// The previous holder's lock, if the receiver takes it over unchanged so that nothing has to be
+  /// written to memcached. In that case, `server` and `acquisition_id` are the only other fields
+  /// that are valid.
   std::shared_ptr<Granted> reused;
 };
 

@@ -1,15 +1,15 @@
-// Batches the writes to the record of a hot key, which here means a key with many concurrent
-// holders.
+// Batches the writes to a hot key, which here means a key with many concurrent holders.
 //
-// Such a record is long and changes constantly. If each thread read it separately, the cost of a
-// hold would grow with the number of holders, and no `cas` could succeed in compacting the log. The
-// threads of a client therefore combine their log operations and keep only one request in flight.
-// The sending thread parses the response for all of them and compacts the log before the next
-// request.
+// A lock's value in memcached (its record) is a log to which clients append their changes.
+// Compaction replaces the log with the current state by means of a `cas`. The log of a hot key is
+// long and changes constantly. If each thread read it separately, the cost of locking would grow
+// with the number of holders, and no `cas` would succeed. The threads of a client therefore combine
+// their appends and keep only one request in flight. The sending thread parses the response for all
+// of them and compacts the log before the next request.
 //
-// A key counts as hot for one second after the process has seen 8 holders. Across processes, a
-// waiter that last saw a very long log pauses for a random time before it joins, which also leaves
-// a gap for compaction.
+// A key counts as hot for one second after the process has seen 8 holders. To leave other processes
+// a gap for compaction, a waiter that last saw a very long log also pauses for a random time before
+// it appends.
 #pragma once
 
 #include <chrono>
@@ -20,20 +20,21 @@
 
 namespace memcachedlock::detail {
 
-/// Like Server::write_and_read(), but a write that appends log operations to a hot key is batched
-/// with those of other threads.
+/// Like Server::write_and_read(), but an append to a key with many concurrent holders is batched
+/// with the appends of other threads.
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
 
-/// Sets Item::parsed in the responses for hot keys. Each key's log is parsed only once, and its
-/// responses share the result.
+/// Parses the responses for keys with many concurrent holders, and stores the result in
+/// Item::parsed. Each key's value is parsed only once, and all responses for that key share the
+/// result.
 void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found);
 
 /// Returns whether parse_hot_key_logs() has parsed the item and its log needs compaction.
 [[nodiscard]] bool should_compact(const std::optional<Item>& item);
 
-/// Compacts the item's log and extends its expiry. Returns whether the log is now short. Never
-/// throws Error, because the caller's own writes have already completed and must not appear to have
-/// failed.
+/// Replaces the item's log of appended changes with the current state, and extends the item's TTL.
+/// Returns whether the log is now short. Never throws Error, because the caller's own writes have
+/// already completed and must not appear to have failed.
 bool compact_log(Server& server, const Key& key, const Item& item, std::chrono::milliseconds limit);
 
 }  // namespace memcachedlock::detail

@@ -30,7 +30,7 @@ struct HotKeyWrite {
 struct HotKey {
   Combiner<HotKeyWrite, 128> writers{1};
   std::atomic<Clock::time_point> last_response_at{};
-  // The number of entries in the record. Only the sending thread accesses it.
+  // The number of holders and waiters of the lock. Only the thread that sends a batch accesses it.
   std::size_t entries = 0;
 };
 
@@ -38,8 +38,8 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   std::vector<Server::Write> writes;
   writes.reserve(jobs.size());
   for (const HotKeyWrite* const job : jobs) {
-    // The record may have filled up since the writer saw room in it. A write that would add an
-    // entry is then replaced by a read.
+    // The lock may have reached its maximum number of holders and waiters since this write was
+    // prepared. A write that would add another one is then replaced by a read.
     const bool adds_entry = job->write.is_sent_once;
     const bool only_reads = adds_entry && hot_key.entries++ >= max_record_entries;
     writes.push_back(only_reads ? Server::Write{.key = job->write.key} : job->write);
@@ -52,8 +52,8 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
   if (should_compact(item) && compact_log(server, *writes.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
-    // Mark the shared parsed record as compacted, so that the other writers do not compact it
-    // again.
+    // All threads in this batch share the parsed record. Update its log length, so that they do not
+    // compact it again.
     record.op_count = record.entries.size();
   }
   for (std::size_t index = 0; index < jobs.size(); ++index)
@@ -104,8 +104,8 @@ bool should_compact(const std::optional<Item>& item) {
   return item && item->parsed && is_long_log(item->parsed->record);
 }
 
-/// Every client that sees a long log stops appending while it tries to compact, so one of the `cas`
-/// commands soon succeeds.
+/// A `cas` fails if another client appends first. A few attempts are still enough, because every
+/// client that sees a long log stops appending while it tries to compact.
 bool compact_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
   constexpr int max_attempts = 4;
   const auto end = Clock::now() + std::min(limit, server.options().operation_timeout);

@@ -1,12 +1,13 @@
 // The local queue of a lock is the FIFO queue of this process's threads that are waiting for it.
-// Only the first waiter, or a run of readers at the front, sends requests. A holder hands the lock
-// directly to the first waiter without releasing it in between. This is lock cohorting: Dice,
+// Only the first waiter, or consecutive readers at the front, send requests. A holder hands the
+// lock directly to the first waiter without releasing it in between. This is lock cohorting: Dice,
 // Marathe, Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
 //
-// While a thread of this process holds the lock, the first waiter does not join the record's queue.
-// Every release wakes the first waiter, which also polls (backoff.hpp). The other waiters sleep
-// until they are woken or their deadline passes. One of them, the timekeeper, checks the clock once
-// per second on behalf of all, in case the machine was suspended.
+// The first waiter represents the process in the queue in memcached, where its place is called a
+// queue entry. It does not join that queue while a thread of this process holds the lock. Every
+// release wakes the first waiter, which also polls (backoff.hpp). The other waiters sleep until
+// they are woken or their deadline passes. Timers stop while the machine is suspended, so one
+// waiter, the timekeeper, checks the clock once per second on behalf of all.
 //
 // A thread that wants an exclusive lock also joins the local queue while another thread's request
 // for that lock is in flight, so that the threads do not need one connection each. Acquires that
@@ -26,8 +27,8 @@
 
 namespace memcachedlock::detail {
 
-/// Thread-safe. If no thread of the process is waiting for any lock, each call costs only one
-/// atomic load.
+/// The threads of this process that are waiting for one lock. Thread-safe. If no thread of the
+/// process is waiting for any lock, each call costs only one atomic load.
 class LocalQueue {
  public:
   class Waiter;
@@ -36,8 +37,8 @@ class LocalQueue {
   /// Whether a thread of this process is waiting for the lock. May miss a thread that is joining
   /// concurrently.
   static bool has(const LockSpec& spec);
-  /// Claims the first waiter for a hand-over, if it is asleep. No other holder can hand the lock to
-  /// that waiter while the claim exists.
+  /// Reserves the first waiter, if it is asleep, so that the caller can hand the lock directly to
+  /// it. No other holder can hand the lock to that waiter while the returned Claim exists.
   static std::optional<Claim> claim(const LockSpec& spec);
   /// Lets the first waiter poll at once, because the lock may be free.
   static void wake(const LockSpec& spec);
@@ -57,7 +58,7 @@ class LocalQueue {
   unsigned wake_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The one sleeping waiter that checks the clock once per second on behalf of all waiters.
   const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
-  // The entry in the record's queue that a waiter left to the next one when it gave up.
+  // The place in the queue in memcached that a waiter left to the next waiter when it gave up.
   std::optional<QueueEntry> queue_entry_ MCL_GUARDED_BY(mutex_);
 };
 
@@ -65,9 +66,9 @@ class LocalQueue {
 /// invoke its `wake` callback.
 class LocalQueue::Waiter {
  public:
-  /// Entries that remain in the record after dequeue(), which the caller must remove.
-  struct Leftovers {
-    /// The waiter's queue entry, if no other waiter adopted it.
+  /// What the waiter still has in memcached after dequeue(), which the caller must remove.
+  struct EntriesToRemove {
+    /// The waiter's place in the queue in memcached, if no other waiter took it over.
     std::optional<QueueEntry> queue_entry;
     std::optional<QueueEntry> unused;  ///< A lock that was handed to the waiter but never used.
   };
@@ -81,30 +82,31 @@ class LocalQueue::Waiter {
 
   /// Whether this waiter may send a request now.
   [[nodiscard]] bool may_poll();
-  /// False if the last may_poll() found other waiters ahead of this one, in which case this waiter
-  /// must not stay in the record's queue.
+  /// False if the last may_poll() found other threads ahead of this one. Only the thread at the
+  /// front may stay in the queue in memcached.
   [[nodiscard]] bool is_at_front() const noexcept { return is_at_front_; }
-  /// Takes the entry in the record's queue that a departed waiter left behind. Returns nullopt if
-  /// there is none or this waiter is not at the front.
+  /// Takes over the place in the queue in memcached that a departed waiter left behind. Returns
+  /// nullopt if there is none or this waiter is not at the front.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
   void poll_after(Clock::duration pause);
   struct Sleep {
     std::optional<Clock::time_point> limit = {};
-    bool stop = false;    ///< End the sleep now, unless a holder has claimed the waiter.
-    bool queued = false;  ///< The waiter has an entry in the record's queue.
+    bool stop = false;    ///< End the sleep now, unless a hand-over is in progress.
+    bool queued = false;  ///< The waiter has also joined the queue in memcached.
   };
-  /// Puts the waiter to sleep without blocking. Returns the time at which the caller must call this
-  /// function again, or earlier if `wake` is invoked. No other function may be called until the
-  /// result is nullopt. That means that the waiter may poll, `limit` has passed, `stop` was set, or
-  /// the lock was handed over in `handoff`.
+  /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at
+  /// which the caller must call this function again (or earlier, if `wake` is invoked). Returns
+  /// nullopt when the sleep is over, because the waiter may poll, `limit` has passed, `stop` was
+  /// set, or the lock was handed over in `handoff`. No other function may be called until then.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
-  /// After `acquired`, the next waiter expects a hand-over before it polls.
+  /// Why a waiter leaves the queue. If it has acquired the lock, the next waiter delays its poll,
+  /// because it expects the lock to be handed to it directly.
   enum class Outcome { acquired, gave_up };
   /// Leaves the queue, and passes `queue_entry` to the next waiter if that waiter can use it.
   /// Idempotent.
-  [[nodiscard]] Leftovers dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome);
+  [[nodiscard]] EntriesToRemove dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome);
 
  private:
   /// Returns the time until which the waiter should keep sleeping, or nullopt if the sleep is over.
@@ -113,12 +115,12 @@ class LocalQueue::Waiter {
   [[nodiscard]] std::optional<Handoff> end_sleep() MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] bool is_first() const MCL_REQUIRES(queue_->mutex_);
   /// Sets when the next waiter polls, now that this one holds the lock.
-  void prepare_for_hold(Node& next) MCL_REQUIRES(queue_->mutex_);
+  void schedule_next_waiter_poll(Node& next) MCL_REQUIRES(queue_->mutex_);
 
   std::shared_ptr<LocalQueue> queue_;
   // Detects a fork, because a child must not touch its parent's queue.
   const unsigned generation_;
-  // Shared with any holder that has claimed this waiter.
+  // Shared with any holder that is in the middle of handing the lock to this waiter (see Claim).
   const std::shared_ptr<Node> node_;
   // Guarded by the queue's mutex.
   std::list<std::shared_ptr<Node>>::iterator position_;
@@ -136,7 +138,7 @@ class LocalQueue::Claim {
   Claim& operator=(Claim&&) = delete;
   ~Claim();
   [[nodiscard]] const LockRequest& lock_request() const noexcept;
-  /// Whether the waiter has an entry in the record's queue.
+  /// Whether the waiter has also joined the queue in memcached.
   [[nodiscard]] bool is_queued() const noexcept;
   /// Hands the lock over. Returns false if the waiter has left the queue meanwhile, in which case
   /// nobody has received the lock.

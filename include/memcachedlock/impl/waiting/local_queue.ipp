@@ -19,13 +19,13 @@ using std::chrono::milliseconds;
 
 // How long the first waiter waits for a hand-over from a holder in this process. After that it
 // polls, because the holder may have lost the lock.
-constexpr milliseconds hand_over_wait{50};
+constexpr milliseconds max_hand_over_wait{50};
 
 // An effectively unlimited sleep, for a waiter that relies on other threads to wake it.
 constexpr std::chrono::hours long_sleep{24};
 
 /// Hashes and compares specs by the lock that they name.
-struct ByLock {
+struct LockHashAndEqual {
   using is_transparent = void;
   static const LockSpec& of(const LockSpec& lock) { return lock; }
   static const LockSpec& of(const SharedSpec& lock) { return *lock; }
@@ -39,10 +39,10 @@ struct ByLock {
 struct Queues {
   struct Shard {
     Mutex mutex{Mutex::list};
-    std::unordered_map<SharedSpec, std::shared_ptr<LocalQueue>, ByLock, ByLock> by_lock
-        MCL_GUARDED_BY(mutex);
+    std::unordered_map<SharedSpec, std::shared_ptr<LocalQueue>, LockHashAndEqual, LockHashAndEqual>
+        by_lock MCL_GUARDED_BY(mutex);
   };
-  std::atomic<std::size_t> waiting{0};
+  std::atomic<std::size_t> waiter_count{0};
   std::array<Shard, 64> shards;
 
   static Queues& instance() {
@@ -55,17 +55,17 @@ struct Queues {
 }  // namespace
 
 struct LocalQueue::Node {
-  enum class State { busy, asleep, claimed, served, dequeued };
+  enum class State { awake, asleep, claimed, lock_delivered, dequeued };
 
   Node(LockRequest request, std::function<void()> wake_callback)
       : lock_request(std::move(request)), wake(std::move(wake_callback)) {}
   const LockRequest lock_request;
   const std::function<void()> wake;
-  State state = State::busy;  // This member and those below are guarded by the queue's mutex.
+  State state = State::awake;  // This member and those below are guarded by the queue's mutex.
   Handoff handoff;
   // The deadline of the current sleep.
   std::optional<Clock::time_point> limit;
-  // Whether the waiter has an entry in the record's queue. Constant while the waiter sleeps.
+  // Whether the waiter has also joined the queue in memcached. Constant while the waiter sleeps.
   bool queued = false;
 
   // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
@@ -76,14 +76,15 @@ struct LocalQueue::Node {
     try {
       wake();
     } catch (const std::exception&) {
-      // Memory ran out. The timekeeper will wake this waiter at its next check.
+      // Memory ran out. This waiter is still woken later, by the thread that checks all waiters
+      // once per second (`timekeeper_`).
     }
   }
 };
 
 std::shared_ptr<LocalQueue> LocalQueue::find(const LockSpec& spec) {
   Queues& queues = Queues::instance();
-  if (queues.waiting.load() == 0) return nullptr;
+  if (queues.waiter_count.load() == 0) return nullptr;
   Queues::Shard& shard = queues.shard(spec);
   const MutexLock lock(shard.mutex);
   const auto found = shard.by_lock.find(spec);
@@ -116,7 +117,8 @@ void LocalQueue::wake_overdue(Clock::time_point now) {
   for (const std::shared_ptr<Node>& node : nodes_) {
     const bool may_poll = node->may_follow_reader || (node == nodes_.front() && now >= poll_at_);
     const bool is_over = may_poll || (node->limit && now >= *node->limit);
-    if (node->state == Node::State::served || (node->state == Node::State::asleep && is_over))
+    if (node->state == Node::State::lock_delivered ||
+        (node->state == Node::State::asleep && is_over))
       node->notify();
   }
 }
@@ -141,27 +143,28 @@ LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
   const MutexLock queue_lock(queue_->mutex_);
   position_ = queue_->nodes_.insert(queue_->nodes_.end(), node_);
   seen_wake_count_ = queue_->wake_count_;
-  queues.waiting.fetch_add(1);
+  queues.waiter_count.fetch_add(1);
 }
 
 LocalQueue::Waiter::~Waiter() { (void)dequeue(std::nullopt, Outcome::gave_up); }
 
-LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEntry> queue_entry,
-                                                          Outcome outcome) {
+LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
+    std::optional<QueueEntry> queue_entry, Outcome outcome) {
   if (is_dequeued_) return {};
   is_dequeued_ = true;
   if (generation_ != process_generation()) return {};
 
-  Leftovers leftovers{std::move(queue_entry), std::nullopt};
+  EntriesToRemove leftovers{std::move(queue_entry), std::nullopt};
   Queues& queues = Queues::instance();
   const SharedSpec& spec = node_->lock_request.lock.spec();
   Queues::Shard& shard = queues.shard(*spec);
   const MutexLock lock(shard.mutex);
   const MutexLock queue_lock(queue_->mutex_);
 
-  // A lock that was already delivered goes back to the caller for removal. A holder that has only
-  // claimed this waiter learns from deliver() that the waiter has left.
-  if (node_->state == Node::State::served) {
+  // If a holder has already handed the lock to this waiter, return the lock so that the caller
+  // releases it. If a holder is still preparing the hand-over, its deliver() call will return
+  // false.
+  if (node_->state == Node::State::lock_delivered) {
     Handoff& handoff = node_->handoff;
     leftovers.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
                         std::move(handoff.acquisition_id)};
@@ -169,7 +172,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   node_->state = Node::State::dequeued;
   const bool was_first = is_first();
   queue_->nodes_.erase(position_);
-  queues.waiting.fetch_sub(1);
+  queues.waiter_count.fetch_sub(1);
   if (!leftovers.queue_entry)
     leftovers.queue_entry = std::exchange(queue_->queue_entry_, std::nullopt);
   if (queue_->nodes_.empty()) {
@@ -177,7 +180,8 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     return leftovers;
   }
 
-  // Pass the timekeeper role and the entry in the record's queue on to the remaining waiters.
+  // Pass the duty of checking the clock once per second, and the place in the queue in memcached,
+  // on to the remaining waiters.
   if (queue_->timekeeper_ == node_.get()) {
     queue_->timekeeper_ = queue_->nodes_.back().get();
     queue_->timekeeper_->notify();
@@ -192,13 +196,13 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     if (was_first) queue_->poll_at_ = std::min(queue_->poll_at_, Clock::now());
     next.notify();
   } else {
-    prepare_for_hold(next);
+    schedule_next_waiter_poll(next);
   }
   return leftovers;
 }
 
-void LocalQueue::Waiter::prepare_for_hold(Node& next) {
-  queue_->poll_at_ = Clock::now() + hand_over_wait;
+void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
+  queue_->poll_at_ = Clock::now() + max_hand_over_wait;
 
   // The next waiter does not have to wait for a hand-over if it can reenter or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
@@ -209,8 +213,8 @@ void LocalQueue::Waiter::prepare_for_hold(Node& next) {
     queue_->poll_at_ = Clock::now();
     next.notify();
   } else if (is_short_lease(node_->lock_request.lock->first_lease.length)) {
-    // The lease is so short that the next waiter must start watching it before the timekeeper's
-    // next check.
+    // The lease may expire before the next once-per-second check of the waiters. Wake the next
+    // waiter now, so that it sets its own timer for its next poll.
     next.notify();
   }
 }
@@ -242,7 +246,7 @@ void LocalQueue::Waiter::poll_after(Clock::duration pause) {
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep& sleep) const {
-  if (node_->state == Node::State::served) return std::nullopt;
+  if (node_->state == Node::State::lock_delivered) return std::nullopt;
   const auto now = Clock::now();
   if (node_->state == Node::State::claimed) return now + max_sleep;
   if (sleep.stop || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
@@ -253,19 +257,21 @@ std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep&
 }
 
 std::optional<Handoff> LocalQueue::Waiter::end_sleep() {
-  const auto state = std::exchange(node_->state, Node::State::busy);
-  return state == Node::State::served ? std::optional(std::move(node_->handoff)) : std::nullopt;
+  const auto state = std::exchange(node_->state, Node::State::awake);
+  return state == Node::State::lock_delivered ? std::optional(std::move(node_->handoff))
+                                              : std::nullopt;
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     const Sleep& sleep, std::optional<Handoff>& handoff) {
   const MutexLock lock(queue_->mutex_);
-  const bool is_new_sleep = node_->state == Node::State::busy;
+  const bool is_new_sleep = node_->state == Node::State::awake;
   if (is_new_sleep) {
     node_->queued = sleep.queued;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
-    // Replace a timekeeper that is at the front of the queue, because it is about to leave.
+    // One sleeping waiter, the timekeeper, checks the clock once per second for all. Take over that
+    // role if it is vacant, or if its holder is at the front of the queue and so is about to leave.
     const bool needs_timekeeper =
         queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
     if (needs_timekeeper) queue_->timekeeper_ = node_.get();
@@ -299,7 +305,7 @@ bool LocalQueue::Claim::deliver(Handoff handoff) {
   const MutexLock lock(queue_->mutex_);
   if (node_->state != Node::State::claimed) return false;
   node_->handoff = std::move(handoff);
-  node_->state = Node::State::served;
+  node_->state = Node::State::lock_delivered;
   node_->notify();
   return true;
 }

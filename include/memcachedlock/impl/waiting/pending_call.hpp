@@ -1,10 +1,11 @@
-// Tracks the calls in this process that are waiting for a key or running under it (PROTOCOL.md,
-// "Pending calls").
+// Tracks the pending calls of this process, which are those that are waiting for a key or running
+// under it (PROTOCOL.md, "Pending calls").
 //
 // A LocalQueue contains only the calls that are waiting for memcached, whereas this queue contains
 // every call from acquire to release and works without a server. It limits the number of calls per
-// key, so that one hot key cannot occupy all threads. It also lets calls take turns while they run
-// unlocked during an outage. Mutual exclusion does not depend on it.
+// key, so that one hot key cannot occupy all threads. It also lets calls that run without the lock
+// during an outage go one at a time. The call that may run is said to have the turn. Mutual
+// exclusion does not depend on this queue.
 #pragma once
 
 #include <atomic>
@@ -36,46 +37,52 @@ class PendingCall {
   PendingCall& operator=(PendingCall&& other) noexcept;
   ~PendingCall();
 
-  /// Whether the call shares its place with an enclosing hold or an earlier attempt.
+  /// Whether the call reuses the place in the queue that its owner already has, from an enclosing
+  /// lock or an earlier attempt.
   [[nodiscard]] bool shares_place() const noexcept { return location_.shares_place; }
   /// Returns the deadline of the call's first acquire, for later attempts that have none of their
   /// own.
   [[nodiscard]] Deadline deadline() const noexcept { return location_.place->second.deadline; }
   /// Whether the call queued behind others and took the last place that `max_pending` allows.
   [[nodiscard]] bool has_filled_queue() const noexcept { return location_.has_filled_queue; }
-  /// Lets the owner's further acquires share this place. Call it when the wait has ended.
+  /// Lets nested acquires by the same owner reuse this place in the queue, so that they do not
+  /// count against `max_pending`. Must be called when this call has finished waiting.
   void allow_reentry() const noexcept { location_.place->second.allows_reentry.store(true); }
-  /// Whether another call had the turn or was waiting for it when this call arrived.
+  /// Whether calls were running one at a time because of an outage when this call arrived, which
+  /// means that another call had the turn or was waiting for it.
   [[nodiscard]] bool is_behind_turns() const noexcept { return location_.is_behind_turns; }
-  /// Passes the turn to the next call, if this call has it.
+  /// If it is this call's turn to run during an outage, lets the next call run.
   void end_turn() const noexcept;
 
  private:
   struct Place {
     OwnerId owner;
-    Deadline deadline;         // Constant while the place has users.
-    std::uint64_t ticket = 0;  // A sequence number that gives the order of arrival.
-    unsigned users = 0;
+    Deadline deadline;                 // Constant while any call uses this place.
+    std::uint64_t arrival_number = 0;  // A sequence number that gives the order of arrival.
+    unsigned call_count = 0;
     std::atomic<bool> allows_reentry{false};
   };
-  // Keyed by OwnerId::number().
+  // The pending calls of one key, indexed by their owner's OwnerId::number().
   using Places = std::multimap<std::uint64_t, Place>;
-  // Wake callbacks, keyed by Place::ticket.
+  // The wake callbacks of the calls that are waiting for their turn to run, indexed by order of
+  // arrival.
   using TurnRequests = std::multimap<std::uint64_t, std::function<void()>>;
 
   /// The pending calls of one key. Guarded by the mutex of its shard.
   struct Queue {
-    /// Returns true every few seconds while the queue stays long.
-    [[nodiscard]] bool has_stayed_long(bool has_waiters);
+    /// Returns true if a long-queue warning is due, which happens every few seconds while the queue
+    /// stays long.
+    [[nodiscard]] bool is_long_queue_warning_due(bool has_waiters);
     void wake_next() const;
     void end_turn_of(const Place& place);
 
     Places places;
-    std::uint64_t last_ticket = 0;
+    std::uint64_t last_arrival_number = 0;
     // When the next warning is due. Set only while the queue is long.
     std::optional<Clock::time_point> warn_at;
-    // The call that began the latest turn, or null if that call has ended its turn.
-    const Place* turn = nullptr;
+    // The call that was most recently allowed to run during an outage, or null if that call has
+    // ended its turn.
+    const Place* turn_holder = nullptr;
     Clock::time_point turn_ends;
     TurnRequests turn_requests;
   };
@@ -92,14 +99,14 @@ class PendingCall {
     bool is_behind_turns = false;
   };
   explicit PendingCall(const Location& location) noexcept : location_(location) {}
-  [[nodiscard]] bool is_counted() const noexcept;
+  [[nodiscard]] bool is_registered() const noexcept;
 
   Location location_;
 };
 
-/// A call's request for the turn at its key. Requests are served in the order in which their calls
-/// arrived. A turn ends when end_turn() is called, the call finishes, or the length given to
-/// try_begin() has elapsed.
+/// A call's request for its turn to run. During an outage, the calls for a key run one at a time,
+/// in the order in which they arrived. A turn ends when end_turn() is called, the call finishes, or
+/// the length given to try_begin() has elapsed.
 class PendingCall::TurnRequest {
  public:
   /// `wake` is called in any thread when the turn may be free, and must not block.

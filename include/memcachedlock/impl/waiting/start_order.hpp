@@ -17,17 +17,17 @@
 
 namespace memcachedlock::detail {
 
-/// An operation's place in the start order. The operation keeps its ticket until it finishes,
-/// starts to wait, or moves to another server. As many acquires may start concurrently as the key
-/// allows holders. Thread-safe.
+/// An operation's place in the order in which operations on a key may start. The operation keeps
+/// its ticket until it finishes, starts to wait, or moves to another server. As many acquires may
+/// start concurrently as the key allows holders. Thread-safe.
 ///
-/// A "try" is an acquire whose deadline has already passed. A try never joins a queue, so each one
-/// would delay the next by a full round trip. Consecutive tries behind a try therefore start
-/// together, in any order.
+/// An acquire whose deadline has already passed (a "try", as in try_lock()) never waits, so it
+/// keeps its ticket for a full round trip. To keep those delays from adding up, all tries that are
+/// lined up directly behind a finished try start together, in any order.
 class StartTicket {
  public:
-  /// Takes a place for each of `keys` whose home server is `first`. The other keys are skipped, so
-  /// that no operation has to wait for a server that it does not need.
+  /// Takes a place in the start order of each of `keys` that is stored at the server `first`. The
+  /// other keys are skipped, so that no operation has to wait for a server that it does not need.
   ///
   /// If an acquire has to wait, `wake` is called when it may start. `wake` can run in any thread
   /// and must not block. A release passes no `wake` and starts immediately, so its ticket only
@@ -38,7 +38,9 @@ class StartTicket {
   StartTicket(const StartTicket&) = delete;
   StartTicket& operator=(const StartTicket&) = delete;
 
-  [[nodiscard]] bool may_start() const noexcept { return !wake_ || closed_gates_.load() == 0; }
+  [[nodiscard]] bool may_start() const noexcept {
+    return !wake_ || blocking_key_count_.load() == 0;
+  }
 
  private:
   struct Gate;
@@ -46,11 +48,13 @@ class StartTicket {
   struct Place {
     StartTicket* ticket = nullptr;
     std::size_t hash = 0;  // The key's LockSpec::lock_hash().
-    std::optional<std::list<Place*>::iterator> in_queue = {};
+    std::optional<std::list<Place*>::iterator> queue_position = {};
   };
 
-  [[nodiscard]] bool is_try() const noexcept { return deadline_ && Clock::now() >= *deadline_; }
-  void leave_all(Gates& gates) noexcept;
+  [[nodiscard]] bool has_deadline_passed() const noexcept {
+    return deadline_ && Clock::now() >= *deadline_;
+  }
+  void leave_all_gates(Gates& gates) noexcept;
 
   const unsigned generation_ = process_generation();
   const std::function<void()> wake_;
@@ -58,7 +62,7 @@ class StartTicket {
   const Capacity capacity_;
   SmallArray<Place> places_;
   std::size_t places_taken_ = 0;
-  std::atomic<std::size_t> closed_gates_{0};
+  std::atomic<std::size_t> blocking_key_count_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -10,33 +10,34 @@
 
 namespace memcachedlock::detail {
 
-/// The tickets of one key.
+/// Decides which operations on one key may start, and queues the others in FIFO order.
 struct StartTicket::Gate {
   [[nodiscard]] bool has_room_for(const StartTicket& ticket) const {
-    return started == 0 || (ticket.capacity_ == capacity && started < capacity);
+    return started_count == 0 || (ticket.capacity_ == capacity && started_count < capacity);
   }
   void admit(const StartTicket& ticket) {
-    const bool is_mixed = started > 0 && capacity != ticket.capacity_;
-    capacity = is_mixed ? exclusive : ticket.capacity_;
-    ++started;
+    const bool capacities_differ = started_count > 0 && capacity != ticket.capacity_;
+    capacity = capacities_differ ? exclusive : ticket.capacity_;
+    ++started_count;
   }
-  void admit_waiting(bool follows_try) noexcept {
+  void admit_waiting_tickets(bool follows_expired_acquire) noexcept {
     for (; !waiting.empty(); waiting.pop_front()) {
       StartTicket& next = *waiting.front()->ticket;
-      follows_try = follows_try && next.is_try();
-      if (!follows_try && !has_room_for(next)) return;
-      waiting.front()->in_queue.reset();
+      follows_expired_acquire = follows_expired_acquire && next.has_deadline_passed();
+      if (!follows_expired_acquire && !has_room_for(next)) return;
+      waiting.front()->queue_position.reset();
       admit(next);
       try {
-        if (--next.closed_gates_ == 0 && next.wake_) next.wake_();
+        if (--next.blocking_key_count_ == 0 && next.wake_) next.wake_();
       } catch (const std::exception&) {
         // Memory ran out. The operation still starts, because it checks its ticket once per second.
       }
     }
   }
 
-  std::size_t started = 0;
-  // The capacity of the started tickets, or `exclusive` if their capacities differ.
+  std::size_t started_count = 0;
+  // How many operations may run concurrently. This is the number of holders that the started
+  // operations allow for the lock, or `exclusive` if they disagree.
   Capacity capacity = exclusive;
   std::list<Place*> waiting;
 };
@@ -53,8 +54,9 @@ struct StartTicket::Gates {
   std::pmr::unordered_map<std::size_t, Gate> by_hash MCL_GUARDED_BY(mutex){&memory};
 };
 
-/// The release of a semaphore slot counts as exclusive, because a later acquire may need exactly
-/// that slot. A ticket takes all of its places atomically, so tickets cannot deadlock.
+/// The release of a semaphore slot holds back all later acquires of the key, because any of them
+/// may need the slot that it frees. A ticket lines up for all of its keys under one mutex, so two
+/// tickets can never wait for each other.
 StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
                          std::function<void()> wake, std::optional<Clock::time_point> deadline)
     : wake_(std::move(wake)),
@@ -81,12 +83,12 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
       if (gate.waiting.empty() && gate.has_room_for(*this)) {
         gate.admit(*this);
       } else {
-        place.in_queue = gate.waiting.insert(gate.waiting.end(), &place);
-        ++closed_gates_;
+        place.queue_position = gate.waiting.insert(gate.waiting.end(), &place);
+        ++blocking_key_count_;
       }
     }
   } catch (const std::bad_alloc&) {
-    leave_all(gates);
+    leave_all_gates(gates);
     throw;
   }
 }
@@ -95,20 +97,20 @@ StartTicket::~StartTicket() {
   if (generation_ != process_generation()) return;
   Gates& gates = Gates::instance();
   const MutexLock lock(gates.mutex);
-  leave_all(gates);
+  leave_all_gates(gates);
 }
 
-void StartTicket::leave_all(Gates& gates) noexcept {
+void StartTicket::leave_all_gates(Gates& gates) noexcept {
   gates.mutex.assert_held();
   for (const Place& place : std::span(places_).first(places_taken_)) {
     Gate& gate = gates.by_hash[place.hash];
-    if (place.in_queue) {
-      gate.waiting.erase(*place.in_queue);
+    if (place.queue_position) {
+      gate.waiting.erase(*place.queue_position);
     } else {
-      --gate.started;
+      --gate.started_count;
     }
-    gate.admit_waiting(!place.in_queue && is_try());
-    if (gate.started == 0) gates.by_hash.erase(place.hash);
+    gate.admit_waiting_tickets(!place.queue_position && has_deadline_passed());
+    if (gate.started_count == 0) gates.by_hash.erase(place.hash);
   }
 }
 

@@ -24,12 +24,12 @@ void report_overload(const RoutedLock& lock) noexcept;
 
 /// Warns that a call runs without its lock because of `error`.
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept;
-/// Must be called after each grant. Reports recovery on the first grant after an outage during
-/// which calls ran unlocked.
+/// Must be called each time a lock is acquired. If calls have run without their locks because of an
+/// outage, logs once that the server has recovered.
 void report_recovery(const RoutedLock& lock) noexcept;
 
-/// Suppresses warn_of_dead_holder() in the current thread while in scope. A standby thread is
-/// expected to wait until the holder dies.
+/// Suppresses warn_of_dead_holder() in the current thread while in scope. It is used by a standby,
+/// such as a candidate in leader election, for which waiting until the holder dies is normal.
 class StandbyScope {
  public:
   StandbyScope() noexcept;

@@ -36,7 +36,7 @@ std::string slow_server_text(const RoutedLock& lock) noexcept {
 
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
   constexpr std::chrono::seconds warn_after{3};
-  if (lock->type != LockType::zlock || !take_long_hold_notice(lock, warn_after)) return;
+  if (lock->type != LockType::zlock || !should_warn_of_long_hold(lock, warn_after)) return;
 
   const char* const advice =
       lock->options.timeout > warn_after
@@ -77,8 +77,9 @@ void report_overload(const RoutedLock& lock) noexcept {
 }
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
-  // Count only server-wide outages. Other errors may affect only this key, so a grant of another
-  // key would not show that they are over.
+  // Count the call for report_recovery() only if the whole server has failed. That function reports
+  // recovery as soon as any key is acquired, which would be wrong after an error that affects only
+  // this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_skipped();
   if (is_outage) ++lock.server().health().unlocked_runs;

@@ -20,9 +20,9 @@ class ThreadWaker : private NotificationSocket::Reader {
   /// Returns at `until` or after wake(). Rechecks the clock once per second, because the system's
   /// timed waits use a clock that does not advance while the machine is suspended.
   void wait_until(Clock::time_point until);
-  /// Like the other overload, but without the periodic clock check, because callers cap `until`
-  /// where that matters. While waiting, reads `notification_socket` if it is non-null and no other
-  /// thread is reading it.
+  /// Like the other overload, but does not recheck the clock once per second. Callers that must
+  /// notice a suspend of the machine pass an `until` that is near enough. While waiting, reads
+  /// `notification_socket` if it is non-null and no other thread is reading it.
   void wait_until(Clock::time_point until, NotificationSocket* notification_socket);
 
  private:
@@ -35,8 +35,8 @@ class ThreadWaker : private NotificationSocket::Reader {
   std::condition_variable changed_;
   bool woken_ = false;
   bool is_socket_reader_ = false;
-  NotificationSocket* socket_being_read_ =
-      nullptr;  // The socket that `reader_` is currently blocked on.
+  // The socket that the thread `reader_` is currently blocked on.
+  NotificationSocket* socket_being_read_ = nullptr;
   std::thread::id reader_;
 };
 

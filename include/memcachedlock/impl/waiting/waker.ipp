@@ -56,7 +56,8 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     sleep(until, nullptr, unlimited_sleep);
     return;
   }
-  /// Registers the thread as a reader. The destructor undoes that, also if the thread is cancelled.
+  /// Offers this thread as a reader of the notification socket while in scope. The destructor
+  /// withdraws the offer, even if the thread is cancelled.
   class ReaderScope {
    public:
     ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)
