@@ -174,8 +174,8 @@ std::optional<Record> ExpiredEntries::choose_pruned_rewrite(const Record& found,
 
 std::string ExpiredEntries::removals() const {
   std::string log_ops;
-  for (std::size_t index = 0; index < std::min(max_removals_per_append, expired_.size()); ++index) {
-    append_removal_op(log_ops, expired_[index].first, expired_[index].second);
+  for (std::size_t at = 0; at < std::min(max_removals_per_append, expired_.size()); ++at) {
+    append_removal_op(log_ops, expired_[at].first, expired_[at].second);
   }
   return log_ops;
 }
