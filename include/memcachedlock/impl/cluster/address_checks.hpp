@@ -20,16 +20,16 @@ void check_addresses(MembershipTracker& membership_tracker, Server& server, cons
 void check_former_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key);
 /// Throws ServersDiffer if several servers share the address, as they do behind a load balancer, or
 /// if the address is the configuration endpoint of a managed cluster. The check opens several
-/// connections, so callers run it only once per server incarnation, before they confirm its
+/// connections, so callers run it only when they initialize a server, before they confirm its
 /// metadata.
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// Throws ServersDiffer to report that the `metadata` of an earlier cache generation has
-/// reappeared, which means that two servers respond under one name.
-[[noreturn]] void raise_earlier_generation(MembershipTracker& membership_tracker, Server& server,
-                                           const ServerMetadata& metadata, const Key& key);
+/// Throws ServersDiffer to report that `metadata` has reappeared after newer metadata had replaced
+/// it, which means that two servers respond under one name.
+[[noreturn]] void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
+                                            const ServerMetadata& metadata, const Key& key);
 
-/// Repairs the server metadata after a client with stale DNS entries has stored the servers' names
-/// the wrong way round. Each call advances the repair by one step in response to `error`, and
+/// Repairs the server metadata after a client with stale DNS entries has stored the servers under
+/// each other's names. Each call advances the repair by one step in response to `error`, and
 /// returns true once it has written this client's names.
 ///
 /// No client can tell whose DNS is right, so this client marks the metadata as unconfirmed, which

@@ -23,7 +23,7 @@
 namespace memcachedlock::detail {
 
 void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key) {
-  if (!has_hostname_moved(server)) return;
+  if (!was_hostname_repointed(server)) return;
   const std::string before = server.incarnations()->last().address;
   server.disconnect();
   membership_tracker.raise_servers_differ(
@@ -39,9 +39,9 @@ namespace {
 
 /// Pairs each responding address with the id of the server metadata found there.
 using IdsByAddress = std::vector<std::pair<std::string, std::uint64_t>>;
-IdsByAddress ids_at(const std::vector<std::string>& addresses, const Server& server,
-                    const Key& key) {
-  const ClientOptions options = options_for_addresses(server);
+IdsByAddress read_metadata_ids(const std::vector<std::string>& addresses, const Server& server,
+                               const Key& key) {
+  const ClientOptions options = options_for_direct_connection(server);
   IdsByAddress ids;
   for (const std::string& address : addresses) {
     try {
@@ -54,9 +54,10 @@ IdsByAddress ids_at(const std::vector<std::string>& addresses, const Server& ser
   return ids;
 }
 
-/// The sequence of incarnations, or of metadata ids, observed at one address. A server that
-/// restarts or loses its metadata never shows the old id again, so an id that reappears must belong
-/// to a second server. The exception is 0 (no metadata), which a single server can show repeatedly.
+/// The sequence of memcached process ids (incarnations), or of metadata ids, observed at one
+/// address. A server that restarts or loses its metadata never shows the old id again, so an id
+/// that reappears must belong to a second server. The exception is 0 (no metadata), which a single
+/// server can show repeatedly.
 class IdHistory {
  public:
   bool record_and_check_reappeared(std::uint64_t id) {
@@ -72,15 +73,15 @@ class IdHistory {
 };
 
 /// Throws ServersDiffer if the addresses lead to several servers.
-void compare_metadata(const std::vector<std::string>& addresses,
-                      MembershipTracker& membership_tracker, Server& server, const Key& key,
-                      SharedFailure::Kind kind) {
+void check_single_server(const std::vector<std::string>& addresses,
+                         MembershipTracker& membership_tracker, Server& server, const Key& key,
+                         SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   IdsByAddress previous;
   // Report a difference only if two consecutive rounds agree, because a single server may create or
   // lose its metadata between two reads.
   for (int tries = 0; tries < 4; ++tries) {
-    const IdsByAddress current = ids_at(addresses, server, key);
+    const IdsByAddress current = read_metadata_ids(addresses, server, key);
     const auto other = std::find_if(current.begin(), current.end(), [&](const auto& entry) {
       return entry.second != current.front().second;
     });
@@ -97,10 +98,10 @@ void compare_metadata(const std::vector<std::string>& addresses,
   }
 }
 
-/// Returns whether the servers' metadata differs from this client's list only in which entry each
-/// server marks as itself, and no two names point to the same server. Servers without metadata are
-/// ignored.
-bool are_only_swapped(const std::vector<PeerResponse>& responses, const Routing& list) {
+/// Returns whether swapped names are the only possible mismatch. That is so if all servers store
+/// this client's list, each records some name in it as its own, and no two names point to the same
+/// server. Servers without metadata are ignored.
+bool are_only_names_swapped(const std::vector<PeerResponse>& responses, const Routing& list) {
   std::set<std::uint64_t> ids;
   return std::ranges::all_of(responses, [&](const PeerResponse& response) {
     if (!response.metadata) return response.error.empty();
@@ -110,15 +111,16 @@ bool are_only_swapped(const std::vector<PeerResponse>& responses, const Routing&
   });
 }
 
-/// Marks the server metadata as unconfirmed. Returns whether it has stayed unconfirmed for longer
-/// than any lease.
+/// Marks the server metadata as unconfirmed, which stops the server from granting locks. Returns
+/// whether it has stayed unconfirmed for longer than any lease, so that no lock can still be held.
 bool unconfirm_and_check_expired(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
   const std::optional<MarkerValue> marker = last_unconfirmed(server, key.text());
   const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
   if (versioned.parsed->confirmed) {
-    // Rate-limit this step, because each time the clients that agree with the metadata have to
-    // confirm it again.
+    // Do not revoke the confirmation again until the server's clock has reached the time recorded
+    // for the last revocation. Each one forces the clients that agree with the metadata to confirm
+    // it again.
     if (age.count() < 0) return false;
     ServerMetadata metadata = *versioned.parsed;
     metadata.confirmed = false;
@@ -126,9 +128,10 @@ bool unconfirm_and_check_expired(Server& server, VersionedMetadata versioned, co
     if (!written || !written->parsed || *written->parsed != metadata) return false;
     versioned = *written;
   } else if (marker && marker->subject == versioned.cas.id) {
-    // A notified waiter may rely on a first lease of this length without contacting the server.
-    constexpr std::chrono::milliseconds first_lease{2'000};
-    return age >= with_clock_drift(std::max(versioned.parsed->max_lease, first_lease));
+    // A waiter that is told by UDP that it has the lock may hold it this long without contacting
+    // the server, so wait at least this long.
+    constexpr std::chrono::milliseconds notified_lease{2'000};
+    return age >= with_clock_drift(std::max(versioned.parsed->max_lease, notified_lease));
   }
   note_unconfirmed(server, key.text(), versioned.cas.id, server.clock().latest_time());
   return false;
@@ -145,30 +148,31 @@ void check_addresses(MembershipTracker& membership_tracker, Server& server, cons
   } catch (const Failure&) {
     // The name has never been resolved. The next request reports the reason.
   }
-  compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::servers_differ);
+  check_single_server(addresses, membership_tracker, server, key,
+                      SharedFailure::Kind::servers_differ);
 }
 
 void check_former_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   std::vector<std::string> addresses;
   for (const ServerIncarnation& incarnation : server.incarnations()->running())
     addresses.push_back(incarnation.address);
-  compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::replaced);
+  check_single_server(addresses, membership_tracker, server, key, SharedFailure::Kind::replaced);
 }
 
-/// If the host name was repointed, the error is transient, because the client only has leftover
-/// connections to the old address. Otherwise two servers share one address, which is a
-/// configuration error.
-void raise_earlier_generation(MembershipTracker& membership_tracker, Server& server,
-                              const ServerMetadata& metadata, const Key& key) {
+/// If the client has reached the server at several addresses, the host name was repointed and the
+/// old metadata came over a leftover connection, so the error is transient. Otherwise two servers
+/// share one address, which is a configuration error.
+void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
+                               const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
-  const bool has_moved = server.incarnations()->running().size() > 1;
-  if (has_moved) server.disconnect(server.incarnations()->last().id);
+  const bool was_repointed = server.incarnations()->running().size() > 1;
+  if (was_repointed) server.disconnect(server.incarnations()->last().id);
   membership_tracker.raise_servers_differ(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
                   server.name()),
-      key, has_moved ? Kind::replaced : Kind::servers_differ);
+      key, was_repointed ? Kind::replaced : Kind::servers_differ);
 }
 
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server,
@@ -189,12 +193,12 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
   std::vector<std::unique_ptr<Server>> probes;
   IdHistory incarnations;
   IdHistory metadata_ids;
-  const auto is_enough = [&] {
+  const auto has_enough_probes = [&] {
     if (incarnations.has_changed() || metadata_ids.has_changed())
       return probes.size() >= 2 * max_probes;
     return probes.size() >= max_probes || (probes.size() >= min_probes && Clock::now() >= deadline);
   };
-  while (!is_enough()) {
+  while (!has_enough_probes()) {
     Server& probe = *probes.emplace_back(
         std::make_unique<Server>(server.address(), membership_tracker.options()));
     Snapshot snapshot;
@@ -226,8 +230,8 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   if (std::ranges::none_of(servers, &Server::uses_hostname)) return false;
   // Reconnect first, in case this client's own DNS entries were the stale ones.
   for (Server* const server : servers) server->disconnect();
-  std::vector<PeerResponse> responses = send_to_all(servers, key);
-  if (!are_only_swapped(responses, *membership.list)) return false;
+  std::vector<PeerResponse> responses = read_all_metadata(servers, key);
+  if (!are_only_names_swapped(responses, *membership.list)) return false;
   std::erase_if(responses, [](const PeerResponse& response) { return !response.metadata; });
   std::uint64_t highest_epoch = 0;
   for (const PeerResponse& response : responses)

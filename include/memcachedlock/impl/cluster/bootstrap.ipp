@@ -1,15 +1,15 @@
 // Creates a server's metadata on first use, or after the server was restarted or flushed
 // (PROTOCOL.md, "Rules of the server list").
 //
-// bootstrap_metadata() surveys the other servers. If one of them stores a server list,
-// restore_metadata() copies it, and confirm_metadata() then allows the server to grant locks. If
-// none does, as is always the case with a single server, begin_list() writes the client's own list
-// to all servers.
+// bootstrap_metadata() reads the metadata of the other servers (a survey). If one of them stores a
+// server list, restore_metadata() copies it, and confirm_metadata() then marks it as confirmed,
+// which allows the server to grant locks. If none does, as is always the case with a single server,
+// initialize_all_servers() writes the client's own list to all servers.
 //
 // Many clients may do this concurrently, and any of them may crash. The metadata is therefore
 // created with `add`, which only one client wins, and starts out unconfirmed. Each client then
 // works on the metadata that it reads back, whoever created it, and changes it only with `cas`. A
-// client whose `cas` fails simply returns, and Cluster::agree_on_metadata() reads the metadata
+// client whose `cas` fails simply returns, and Cluster::reconcile_metadata() reads the metadata
 // again.
 #include "bootstrap.hpp"
 
@@ -40,11 +40,13 @@ using std::chrono::milliseconds;
 
 /// A summary of the metadata that the other servers store.
 struct Survey {
-  // The confirmed metadata that has advanced furthest in a server list change.
-  std::shared_ptr<const ServerMetadata> most_advanced;
+  // The metadata to copy the server lists from. If the servers differ because a server list change
+  // is in progress, this is the one that shows the latest stage.
+  std::shared_ptr<const ServerMetadata> latest_metadata;
   // The responses that contain confirmed metadata.
   std::vector<PeerResponse> confirmed;
-  // The highest fencing epoch or floor on any of the servers.
+  // The highest fencing epoch that any of the servers uses, or that a server list change has set as
+  // a minimum.
   std::uint64_t highest_epoch = 0;
   // The longest lease that any of the servers has recorded.
   milliseconds longest_lease{0};
@@ -54,16 +56,16 @@ struct Survey {
   std::string error;
 };
 
-/// Returns whether `one` shows a later stage of a server list change than `other`.
-bool is_later_stage(const ServerMetadata& one, const ServerMetadata& other) {
-  if (one.next && other.next) return one.floor > other.floor;
-  if (one.next) return one.list.text == other.list.text;
-  return other.next && other.next->text == one.list.text;
+/// Returns whether `candidate` shows a later stage of a server list change than `other`.
+bool is_later_stage(const ServerMetadata& candidate, const ServerMetadata& other) {
+  if (candidate.next && other.next) return candidate.floor > other.floor;
+  if (candidate.next) return candidate.list.text == other.list.text;
+  return other.next && other.next->text == candidate.list.text;
 }
 
-/// Reads the metadata of `servers`. Recently unresponsive servers are contacted only if no other
-/// server stores a list, because no lock can then be granted without them, and they may have
-/// recovered.
+/// Reads the metadata of `servers`, skipping those that were recently unresponsive. If no other
+/// server stores a list, tries the skipped ones too, because they may have recovered and no lock
+/// can be granted without them.
 std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> unresponsive;
   std::erase_if(servers, [&](Server* server) {
@@ -72,26 +74,26 @@ std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Ke
     return true;
   });
 
-  std::vector<PeerResponse> responses = send_to_all(servers, key);
+  std::vector<PeerResponse> responses = read_all_metadata(servers, key);
   const auto has_list = [](const PeerResponse& response) {
     return is_confirmed(response.metadata);
   };
   if (!unresponsive.empty() && std::ranges::none_of(responses, has_list)) {
-    for (PeerResponse& response : send_to_all(unresponsive, key))
+    for (PeerResponse& response : read_all_metadata(unresponsive, key))
       responses.push_back(std::move(response));
   }
   return responses;
 }
 
-/// Reads the metadata of all servers in the given membership except `here` and those in
+/// Reads the metadata of all servers in the given membership except `target` and those in
 /// `unresponsive`, and adds any server that fails to `unresponsive`. `id` is the metadata id of
-/// `here`, or 0 if it may have no metadata yet. A response with the same id reveals another name
-/// for `here`.
-Survey query_others(MembershipTracker& membership_tracker, Membership membership,
-                    const Server& here, std::uint64_t id, const Key& key,
-                    std::vector<const Server*>& unresponsive) {
+/// `target`, or 0 if it may have no metadata yet. A response with the same id reveals another name
+/// for `target`.
+Survey survey_other_servers(MembershipTracker& membership_tracker, Membership membership,
+                            const Server& target, std::uint64_t id, const Key& key,
+                            std::vector<const Server*>& unresponsive) {
   Survey survey;
-  std::vector<Server*> others = other_servers(membership, &here);
+  std::vector<Server*> others = other_servers(membership, &target);
   std::erase_if(others, [&](const Server* other) {
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
   });
@@ -109,40 +111,41 @@ Survey query_others(MembershipTracker& membership_tracker, Membership membership
     }
     if (!response.metadata) continue;
 
-    // Even unconfirmed metadata may contain a fencing epoch that is in use, or the lease of a
-    // current holder.
+    // Include the fencing epoch and lease even from a server that is still being initialized,
+    // because the epoch may already be in use and the lease may belong to a current holder.
     const ServerMetadata& metadata = *response.metadata->parsed;
     if (metadata.id == id) survey.aliases.push_back(response.from->name());
     survey.highest_epoch = std::max({survey.highest_epoch, metadata.fencing_epoch, metadata.floor});
     survey.longest_lease = std::max(survey.longest_lease, metadata.max_lease);
-    membership_tracker.check_self_entries(*response.from, metadata, key);
+    membership_tracker.check_server_name(*response.from, metadata, key);
 
     // Trust the list only in confirmed metadata, because an unconfirmed one may predate a server
     // list change.
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
-    learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
-    if (!survey.most_advanced || is_later_stage(metadata, *survey.most_advanced))
-      survey.most_advanced = response.metadata->parsed;
+    update_lists_consulting_peers(membership_tracker, *response.from, *response.metadata, key);
+    if (!survey.latest_metadata || is_later_stage(metadata, *survey.latest_metadata))
+      survey.latest_metadata = response.metadata->parsed;
   }
   return survey;
 }
 
-/// Copies the surveyed server lists into `metadata`, and marks the entry for `here` in each.
-void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& here) {
-  assert(survey.most_advanced && survey.most_advanced->confirmed);
-  const auto with_self = [&](const StoredServerList& list) -> StoredServerList {
-    if (names_server(list.text, here.name())) return {list.text, here.name()};
+/// Copies the server lists from the other servers into `metadata`, and records in each list which
+/// name belongs to `target`.
+void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& target) {
+  assert(survey.latest_metadata && survey.latest_metadata->confirmed);
+  const auto with_own_name = [&](const StoredServerList& list) -> StoredServerList {
+    if (list_contains_server(list.text, target.name())) return {list.text, target.name()};
     for (const std::string& name : survey.aliases) {
-      if (names_server(list.text, name)) return {list.text, name};
+      if (list_contains_server(list.text, name)) return {list.text, name};
     }
     return {list.text, {}};
   };
 
-  metadata.list = with_self(survey.most_advanced->list);
+  metadata.list = with_own_name(survey.latest_metadata->list);
   metadata.next.reset();
-  if (survey.most_advanced->next) metadata.next = with_self(*survey.most_advanced->next);
-  metadata.floor = survey.most_advanced->floor;
+  if (survey.latest_metadata->next) metadata.next = with_own_name(*survey.latest_metadata->next);
+  metadata.floor = survey.latest_metadata->floor;
 }
 
 /// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
@@ -177,39 +180,42 @@ void check_cas(Server& server, const VersionedMetadata& created, const Key& key)
   raise_no_cas(server, key);
 }
 
-/// Adds unconfirmed metadata unless the server already has some. `fill` sets the server lists, and
-/// may return false to cancel the write. `earlier` is the longest lease that the other servers have
-/// recorded.
-template <class Fill>
-Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, milliseconds earlier,
-                      std::uint64_t highest_epoch, const Fill& fill) {
+/// Adds unconfirmed metadata unless the server already has some. `set_lists` sets the server lists,
+/// and may return false to cancel the write. `earlier_max_lease` is the longest lease that the
+/// other servers have recorded.
+template <class SetLists>
+Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
+                      milliseconds earlier_max_lease, std::uint64_t highest_epoch,
+                      const SetLists& set_lists) {
   RestartTracker& tracker = server.restart_tracker();
   std::uint64_t id = 0;
   const auto make_metadata = [&](const ClockReading& reading, std::int64_t created_at) {
-    earlier = std::max(earlier, tracker.longest_lease());
-    ServerMetadata metadata =
-        tracker.make_metadata(std::max(lease, earlier), reading, created_at, highest_epoch);
+    earlier_max_lease = std::max(earlier_max_lease, tracker.longest_lease());
+    ServerMetadata metadata = tracker.make_metadata(std::max(lease, earlier_max_lease), reading,
+                                                    created_at, highest_epoch);
     metadata.confirmed = false;
     id = metadata.id;
-    return fill(metadata, reading) ? std::optional(metadata) : std::nullopt;
+    return set_lists(metadata, reading) ? std::optional(metadata) : std::nullopt;
   };
 
   Snapshot snapshot = write_metadata(server, key.text(), make_metadata, std::nullopt);
 
-  // Only the winner of the `add` writes the marker that tells restart guards how long the leases
-  // before the restart were. Without the marker, guards wait for the longest lease in the metadata.
-  // No marker is left on a server without compare-and-swap, which is about to be rejected.
-  const bool is_ours = id != 0 && id_of(snapshot.metadata) == id;
-  if (is_ours && snapshot.metadata->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, earlier, WriteAs::creator);
+  // If this client created the metadata, record the longest lease from before the restart in a
+  // marker item, so that acquires wait no longer than that. Without the marker, they may wait for
+  // the longest lease in the metadata. Skip a server without compare-and-swap (CAS id 0), which is
+  // about to be rejected.
+  const bool did_create_metadata = id != 0 && id_of(snapshot.metadata) == id;
+  if (did_create_metadata && snapshot.metadata->cas.id != 0)
+    note_earlier_lease(server, key.text(), id, earlier_max_lease, MarkerWriter::creator);
   return snapshot;
 }
 
 /// Writes the client's current list to all of its servers, for the case that none has a confirmed
 /// list yet. Returns early if another client interferes.
-void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseconds lease) {
+void initialize_all_servers(MembershipTracker& membership_tracker, const Key& key,
+                            milliseconds lease) {
   const Routing& list = *membership_tracker.membership().list;
-  const auto check = [&](Server& server, const Snapshot& snapshot) {
+  const auto accept_metadata = [&](Server& server, const Snapshot& snapshot) {
     if (!snapshot.metadata) return false;
     check_cas(server, *snapshot.metadata, key);
     if (!snapshot.metadata->parsed) {
@@ -223,51 +229,52 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
   // lists could each acquire a lock on a different server before they detect the conflict on a
   // server that they share (PROTOCOL.md, "Rules of the server list").
   for (Server* server : list.servers()) {
-    const auto fill = [&](ServerMetadata& metadata, const ClockReading& /*reading*/) {
+    const auto set_lists = [&](ServerMetadata& metadata, const ClockReading& /*reading*/) {
       metadata.list = {list.text(), server->name()};
       return true;
     };
-    if (!check(*server, add_metadata(*server, key, lease, {}, 0, fill))) return;
+    if (!accept_metadata(*server, add_metadata(*server, key, lease, {}, 0, set_lists))) return;
   }
 
   // Read everything again, because a server may have lost its metadata and received a different
   // list in the meantime.
-  struct Read {
+  struct MetadataRead {
     Server* server;
     Snapshot snapshot = {};
   };
-  std::vector<Read> reads;
+  std::vector<MetadataRead> reads;
   for (Server* server : list.servers()) reads.push_back({server});
   in_parallel_or_throw(
-      reads, [&](Read& read) { read.snapshot = read_metadata(*read.server, key.text()); });
+      reads, [&](MetadataRead& read) { read.snapshot = read_metadata(*read.server, key.text()); });
   std::uint64_t highest_epoch = 0;
   for (const auto& [server, snapshot] : reads) {
-    if (!check(*server, snapshot)) return;
+    if (!accept_metadata(*server, snapshot)) return;
     highest_epoch = std::max(highest_epoch, snapshot.metadata->parsed->fencing_epoch);
   }
 
-  std::erase_if(reads, [](const Read& read) { return is_confirmed(read.snapshot.metadata); });
+  std::erase_if(reads,
+                [](const MetadataRead& read) { return is_confirmed(read.snapshot.metadata); });
 
   // Two servers behind one address would each grant the same key.
   const unsigned generation = process_generation();
   // Limit the parallelism, because each check opens several connections.
   constexpr std::size_t max_parallel_checks = 8;
   for_each_chunk(reads, max_parallel_checks, [&](const auto chunk) {
-    in_parallel_or_throw(chunk, [&](const Read& read) {
+    in_parallel_or_throw(chunk, [&](const MetadataRead& read) {
       check_not_load_balanced(membership_tracker, *read.server, key);
     });
   });
   // Stop if an observer callback called fork() during the checks and this is the child.
   if (generation != process_generation()) return;
 
-  // Confirm each server with the highest fencing epoch, so that it also covers the epochs of the
-  // other servers.
+  // Mark the metadata of each server as confirmed, and give all of them the highest fencing epoch.
+  // If one server later restarts, any other can then tell it which epoch to exceed.
   for (const auto& [server, snapshot] : reads) {
     ServerMetadata metadata = *snapshot.metadata->parsed;
     metadata.confirmed = true;
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*created_at*/) {
-      // If the metadata predates a flush, a cache generation with a higher fencing epoch may have
-      // existed in between.
+      // If the metadata has survived a flush, other metadata with a higher fencing epoch may have
+      // been in use since. An epoch based on the current time is at least as high.
       if (RestartTracker::is_before(metadata, reading.flushes))
         highest_epoch = std::max(highest_epoch, reading.time_based_epoch());
       assert(highest_epoch >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
@@ -281,106 +288,112 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
 
 /// Refuses to initialize the list while a server is unresponsive, because that server may be the
 /// only one that stores a different list under which locks are still held.
-[[noreturn]] void refuse_first_list(const Routing& list, const Server& silent,
-                                    const std::string& error, const Key& key) {
+[[noreturn]] void raise_cannot_initialize_list(const Routing& list,
+                                               const Server& unresponsive_server,
+                                               const std::string& error, const Key& key) {
   throw Unavailable(
       fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
                   "servers must be reachable when a list is first used ({}){}",
-                  list.text(), silent.name(), error, removal_advice(list, silent)),
-      key.text(), silent.name());
+                  list.text(), unresponsive_server.name(), error,
+                  removal_advice(list, unresponsive_server)),
+      key.text(), unresponsive_server.name());
 }
 
-/// Adds unconfirmed metadata with the list from the `first` survey. The client's own list cannot be
-/// used, because it may predate a server list change. `incarnation` is the server's incarnation
-/// before the survey.
+/// Recreates the server's metadata, still unconfirmed, with the list that the other servers store
+/// (the `first` survey). The client's own list cannot be used, because it may predate a server list
+/// change. `incarnation` identifies the run of memcached that responded before the survey.
 Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incarnation,
                           const Key& key, milliseconds lease) {
-  const auto fill = [&](ServerMetadata& metadata, const ClockReading& reading) {
+  const auto set_lists = [&](ServerMetadata& metadata, const ClockReading& reading) {
     copy_lists(metadata, first, here);
     // Unconfirmed metadata cannot store two lists, so confirm_metadata() adds the second.
     metadata.next.reset();
 
-    // Add nothing if the server has restarted again, because the incarnation in between may have
-    // used the surveyed fencing epoch.
+    // Add nothing if the server has restarted again since the other servers were read. Before that
+    // restart, it may already have issued tokens with the fencing epoch that was just chosen.
     return reading.incarnation() == incarnation;
   };
-  return add_metadata(here, key, lease, first.longest_lease, first.highest_epoch, fill);
+  return add_metadata(here, key, lease, first.longest_lease, first.highest_epoch, set_lists);
 }
 
-/// Confirms the metadata with the lists from the `second` survey, which must have started after the
-/// metadata was read.
-void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
+/// Stores the lists from the `second` survey in the metadata and marks it as confirmed, so that the
+/// server can grant locks. That survey must have started after the metadata was read.
+void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
                       VersionedMetadata versioned, const Survey& second, const Key& key,
                       milliseconds lease) {
   assert(versioned.parsed && !versioned.parsed->confirmed);
   ServerMetadata metadata = *versioned.parsed;
-  check_not_load_balanced(membership_tracker, here, key);
+  check_not_load_balanced(membership_tracker, target, key);
 
-  // Store the new fencing epoch here before sharing it, because the other servers start using it
-  // immediately and may then restart. If their epoch already equals this server's, another client
-  // is sharing it, and raising it again would undo that work (PROTOCOL.md, "Rules of fencing
-  // tokens").
+  // This server needs a fencing epoch that is not below those of the other servers. Store it on
+  // this server before copying it to the others, because they start using it immediately and may
+  // then restart. If their epoch already equals this server's, another client is copying it, and
+  // raising it again would undo that work (PROTOCOL.md, "Rules of fencing tokens").
   if (metadata.fencing_epoch < second.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
     metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
-    const auto written = replace_metadata(here, key.text(), metadata, versioned.cas).metadata;
+    const auto written = replace_metadata(target, key.text(), metadata, versioned.cas).metadata;
     const bool is_stored = written && written->parsed && *written->parsed == metadata;
     if (!is_stored) return;
     versioned = *written;
   }
   share_fencing_epoch(second, metadata.fencing_epoch, key);
 
-  copy_lists(metadata, second, here);
+  copy_lists(metadata, second, target);
   metadata.confirmed = true;
   metadata.max_lease = std::max({metadata.max_lease, lease, second.longest_lease});
-  (void)replace_metadata(here, key.text(), metadata, versioned.cas);
+  (void)replace_metadata(target, key.text(), metadata, versioned.cas);
 }
 
 }  // namespace
 
-void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, const Key& key,
+void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, const Key& key,
                         milliseconds lease) {
-  Snapshot snapshot = read_metadata(here, key.text());
+  Snapshot snapshot = read_metadata(target, key.text());
   if (is_confirmed(snapshot.metadata)) return;  // Another client has finished the bootstrap.
 
   std::vector<const Server*> unresponsive;
-  const Survey first = query_others(membership_tracker, membership_tracker.membership(), here,
-                                    /*id=*/0, key, unresponsive);
-  if (!first.most_advanced) {
+  const Survey first =
+      survey_other_servers(membership_tracker, membership_tracker.membership(), target,
+                           /*id=*/0, key, unresponsive);
+  if (!first.latest_metadata) {
     const Routing& list = *membership_tracker.membership().list;
-    if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
+    if (!unresponsive.empty())
+      raise_cannot_initialize_list(list, *unresponsive.front(), first.error, key);
 
-    // Serialize on the first server of the list. Otherwise threads whose keys have different home
-    // servers would each check all servers.
+    // Let only one thread initialize the list, by using the single-flight guard of its first
+    // server. Otherwise threads whose keys are stored on different servers would each check all
+    // servers.
     list.servers().front()->first_contact().run(
-        key.text(), [&] { begin_list(membership_tracker, key, lease); });
+        key.text(), [&] { initialize_all_servers(membership_tracker, key, lease); });
     return;
   }
 
-  membership_tracker.report_list_change(here);
+  membership_tracker.report_list_change(target);
   if (!snapshot.metadata)
-    snapshot = restore_metadata(here, first, snapshot.incarnation, key, lease);
+    snapshot = restore_metadata(target, first, snapshot.incarnation, key, lease);
   if (!snapshot.metadata) return;  // The server has restarted again, or is out of memory.
-  check_cas(here, *snapshot.metadata, key);
+  check_cas(target, *snapshot.metadata, key);
   const ServerMetadata* const metadata = metadata_in(snapshot);
   if (metadata == nullptr || metadata->confirmed) return;
-  membership_tracker.check_self_entries(here, *metadata, key);
+  membership_tracker.check_server_name(target, *metadata, key);
 
   // If a server list change has reached only some servers, the client may have fallen back to the
   // old list. This server's metadata still gets both lists, so the servers of both must learn its
   // fencing epoch.
   Membership membership = membership_tracker.membership();
-  if (membership.next == nullptr && first.most_advanced->next)
-    membership.next = &membership_tracker.routing_of(*first.most_advanced->next, here, key);
+  if (membership.next == nullptr && first.latest_metadata->next)
+    membership.next = &membership_tracker.routing_of(*first.latest_metadata->next, target, key);
 
-  // Survey again, because an entire server list change may have completed since the first survey.
-  // Now that the metadata exists, a coordinator either reads it later or has already written what
-  // the second survey finds. If that survey finds no list, the metadata stays unconfirmed and the
-  // caller retries.
+  // Read the other servers again, because an entire server list change may have completed since the
+  // first read. Now that this server's metadata exists, no change can be missed. The process that
+  // runs a change will either find and update this metadata, or has already updated the servers
+  // that are read here. If none of them has a list, the metadata stays unconfirmed and the caller
+  // retries.
   const Survey second =
-      query_others(membership_tracker, membership, here, metadata->id, key, unresponsive);
-  if (second.most_advanced)
-    confirm_metadata(membership_tracker, here, *snapshot.metadata, second, key, lease);
+      survey_other_servers(membership_tracker, membership, target, metadata->id, key, unresponsive);
+  if (second.latest_metadata)
+    confirm_metadata(membership_tracker, target, *snapshot.metadata, second, key, lease);
 }
 
 }  // namespace memcachedlock::detail

@@ -26,9 +26,10 @@ namespace {
 
 // The client from set_default_client(). It is deliberately leaked at exit, because wrapped
 // functions may be called after static objects are destroyed.
-constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::atfork_mutex) = nullptr;
+constinit const MemcachedClient* default_client_override MCL_GUARDED_BY(detail::atfork_mutex) =
+    nullptr;
 
-void check_login(const ClientOptions& options) {
+void validate_credentials(const ClientOptions& options) {
   if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
     throw InvalidOption("ClientOptions::sasl_user requires Protocol::binary");
   }
@@ -44,7 +45,7 @@ void check_login(const ClientOptions& options) {
 }
 
 ClientOptions validated_options(ClientOptions options) {
-  const auto check_limit = [](std::string_view name, std::chrono::milliseconds limit) {
+  const auto check_timeout = [](std::string_view name, std::chrono::milliseconds limit) {
     if (limit.count() <= 0 || limit > std::chrono::hours(1)) {
       throw InvalidOption(
           fmt::format("ClientOptions::{} is {} ms; it must be more than 0 and at "
@@ -52,8 +53,8 @@ ClientOptions validated_options(ClientOptions options) {
                       name, limit.count()));
     }
   };
-  check_limit("connect_timeout", options.connect_timeout);
-  check_limit("operation_timeout", options.operation_timeout);
+  check_timeout("connect_timeout", options.connect_timeout);
+  check_timeout("operation_timeout", options.operation_timeout);
   if (options.restart_window.count() < 0 || options.restart_window > std::chrono::hours(24 * 30)) {
     throw InvalidOption(
         fmt::format("ClientOptions::restart_window is {} ms; it must be 0 or more and at most 30 "
@@ -69,7 +70,7 @@ ClientOptions validated_options(ClientOptions options) {
   if (options.connections == 0) {
     throw InvalidOption("ClientOptions::connections is 0; it must be at least 1");
   }
-  check_login(options);
+  validate_credentials(options);
 
   if (options.tls) {
     options.tls = detail::validated_tls_options(*std::move(options.tls));
@@ -103,8 +104,8 @@ Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 
 std::optional<MemcachedClient> default_client() noexcept {
   const MutexLock lock(atfork_mutex);
-  if (chosen_client == nullptr) return std::nullopt;
-  return *chosen_client;
+  if (default_client_override == nullptr) return std::nullopt;
+  return *default_client_override;
 }
 
 }  // namespace detail
@@ -113,10 +114,10 @@ void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
   auto replacement = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
-  // The mutex is released before the previous client is destroyed, because the guard is declared
-  // last.
+  // `lock` is declared after `replacement`, so the mutex is released before `replacement` destroys
+  // the previous client.
   const detail::MutexLock lock(detail::atfork_mutex);
-  replacement.reset(std::exchange(chosen_client, replacement.release()));
+  replacement.reset(std::exchange(default_client_override, replacement.release()));
 }
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)

@@ -1,5 +1,9 @@
 // The state that all copies of a client share: its options, its servers, and the mapping from keys
 // to servers.
+//
+// The server metadata is an item on each server that stores the server list and the longest lease
+// in use. The restart guard delays acquires after a restart or flush until the erased leases would
+// have expired.
 #pragma once
 
 #include <atomic>
@@ -27,11 +31,11 @@ namespace memcachedlock::detail {
 /// Decides whether a server may grant a lock. Invariant: admit() returns only if this client and
 /// the server agree on the server lists.
 ///
-/// Each server stores the server list in its metadata. A client writes its entry to the home server
-/// according to its own list, and reads the metadata in the same round trip. The lock counts as
-/// acquired only if it is held on every server that the metadata requires. Because the write
-/// precedes the read, the lease began before any later change to the metadata. PROTOCOL.md, "Rules
-/// of the server list", explains why that is sufficient.
+/// Each server stores the server list in its metadata. A client writes its lock entry to the server
+/// that its own list assigns to the key, and reads the metadata in the same round trip. The lock
+/// counts as acquired only if it is held on every server that the metadata requires. Because the
+/// write precedes the read, the lease began before any later change to the metadata. PROTOCOL.md,
+/// "Rules of the server list", explains why that is sufficient.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -44,16 +48,17 @@ class Cluster {
   /// Identifies the server list in tables that all clients of the process share.
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
   [[nodiscard]] std::size_t name_hash() const noexcept { return name_hash_; }
-  /// Returns the key's home server according to the current list. During a server list change, the
-  /// key may also have a second home server.
+  /// Returns the server that stores the key according to the current list. During a server list
+  /// change, the key may also be stored on a server of the new list.
   [[nodiscard]] Server& server_of(const Key& key) const {
     return membership().list->server_of(key);
   }
   /// Throws InvalidServers if no list of this client has the address.
   [[nodiscard]] Server& server_at(const ServerAddress& address);
 
-  /// Checks the server before an entry for `key` is written to it. Sends no request if the server
-  /// metadata is known and the restart guard is open. Throws the same exceptions as admit().
+  /// Checks whether an entry for `key` may be written to the server now. Sends no request if the
+  /// server metadata is known and no recent restart or flush requires a wait. Throws the same
+  /// exceptions as admit().
   Admission prepare(Server& server, const Key& key, std::chrono::milliseconds lease,
                     RestartGuard guard);
   /// Decides whether a lease may be granted, based on the server metadata that was read together
@@ -61,8 +66,8 @@ class Cluster {
   /// if necessary. Throws Unavailable, ServerError or ServersDiffer.
   Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
                   std::chrono::milliseconds lease, RestartGuard guard);
-  /// Returns whether admit() can accept this metadata without a request. Checking the restart guard
-  /// may still need one.
+  /// Returns whether admit() can accept this metadata without a request. admit() may still send one
+  /// to find out how long to wait after a restart or flush.
   [[nodiscard]] bool is_metadata_current(Server& server,
                                          const std::optional<VersionedMetadata>& versioned,
                                          std::uint64_t incarnation,
@@ -84,21 +89,22 @@ class Cluster {
   [[nodiscard]] const Membership& membership() const noexcept {
     return membership_tracker_.membership();
   }
-  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
+  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& server,
                               const Membership& membership) const {
-    return membership_tracker_.precedes(list, at, membership);
+    return membership_tracker_.precedes(list, server, membership);
   }
-  void report_list_change(const Server& at) { membership_tracker_.report_list_change(at); }
+  void report_list_change(const Server& server) { membership_tracker_.report_list_change(server); }
 
   /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
   std::atomic<int> client_objects{0};
 
  private:
-  /// Returns the server metadata once it is confirmed, matches this client's lists and allows
+  /// Creates or corrects the server metadata as needed, and returns it once its server list has
+  /// been checked against the other servers and this client, and its longest lease is at least
   /// `lease`.
-  std::shared_ptr<const ServerMetadata> agree_on_metadata(Server& server, const Key& key,
-                                                          const Snapshot& snapshot,
-                                                          std::chrono::milliseconds lease);
+  std::shared_ptr<const ServerMetadata> reconcile_metadata(Server& server, const Key& key,
+                                                           const Snapshot& snapshot,
+                                                           std::chrono::milliseconds lease);
   /// Passes the confirmed metadata in `latest` to RestartTracker::observe(), and returns its
   /// result.
   std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,

@@ -1,12 +1,13 @@
 // Decides whether a server may grant a lock. The server must store this client's server list, and
-// its restart guard must be open (PROTOCOL.md, "Rules of the server list" and "Rules of restarts").
+// any wait after a restart or flush must be over (PROTOCOL.md, "Rules of the server list" and
+// "Rules of restarts").
 //
 // An acquire calls prepare() before it writes its entry, and admit() with the response, which
 // includes the server metadata. On the fast path the metadata is unchanged, and neither function
 // sends a request.
 //
-// If the metadata is missing or has changed, agree_on_metadata() creates or corrects it. observe()
-// then passes it to the RestartTracker, which detects a new cache generation. Finally, decide()
+// If the metadata is missing or has changed, reconcile_metadata() creates or corrects it. observe()
+// then passes it to the RestartTracker, which detects restarts and flushes. Finally, decide()
 // consults the tracker on whether the acquire must wait.
 #include "cluster.hpp"
 
@@ -33,7 +34,7 @@ using std::chrono::milliseconds;
 constexpr std::size_t max_name_length = 100;
 
 /// The client's server lists that matched a server's metadata at the last check.
-struct Agreement {
+struct VerifiedMembership {
   std::atomic<const Membership*> membership{nullptr};
 };
 
@@ -74,12 +75,12 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
       is_metadata_current(server, snapshot.metadata, snapshot.incarnation, lease);
   auto metadata = is_current ? snapshot.metadata->parsed : nullptr;
   try {
-    if (!metadata) metadata = agree_on_metadata(server, key, snapshot, lease);
+    if (!metadata) metadata = reconcile_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
-    // The mismatch may only be due to stale DNS swapping two server names, which a client can
-    // repair.
+    // A client with stale DNS entries may have stored two servers under each other's names. Repair
+    // that if it is the only mismatch.
     if (!repair_swapped_names(membership_tracker_, error, key)) throw;
-    metadata = agree_on_metadata(server, key, {}, lease);
+    metadata = reconcile_metadata(server, key, {}, lease);
   }
 
   assert(metadata->max_lease >= lease);
@@ -88,9 +89,9 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
   return admission;
 }
 
-std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server, const Key& key,
-                                                                 const Snapshot& snapshot,
-                                                                 milliseconds lease) {
+std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server, const Key& key,
+                                                                  const Snapshot& snapshot,
+                                                                  milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
   const bool was_requested = snapshot.metadata || snapshot.includes_metadata;
   Snapshot latest = was_requested ? snapshot : read_metadata(server, key.text());
@@ -117,16 +118,18 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
     // and both could grant the same key (PROTOCOL.md, "One server list").
     auto metadata = latest.metadata->parsed;
     if (tracker.has_reappeared(*metadata, latest.metadata->cas.sent_at))
-      raise_earlier_generation(membership_tracker_, server, *metadata, key);
+      raise_metadata_reappeared(membership_tracker_, server, *metadata, key);
 
-    // Follow a server list change if the metadata shows one. Any other mismatch throws, because a
-    // key could otherwise have two home servers (PROTOCOL.md, "Rules of the server list").
-    const Membership* const before = &membership();
-    learn_with_peers(membership_tracker_, server, *latest.metadata, key);
+    // Follow a server list change if the metadata shows one. Any other mismatch throws, because two
+    // clients could otherwise lock the same key on different servers (PROTOCOL.md, "Rules of the
+    // server list").
+    const Membership* const membership_before = &membership();
+    update_lists_consulting_peers(membership_tracker_, server, *latest.metadata, key);
     report_list_change(server);
 
-    // A server list change waits only for the longest lease in the metadata, so all servers must
-    // record a longer lease before it is used (PROTOCOL.md, "Rules of server list changes").
+    // A server list change lets old locks expire by waiting for the longest lease that the metadata
+    // records. A longer lease must therefore be recorded on all servers before it is used
+    // (PROTOCOL.md, "Rules of server list changes").
     const auto corrected =
         tracker.corrected(*metadata, latest.metadata->cas.id, lease, latest.incarnation);
     if (corrected && corrected->max_lease > metadata->max_lease) {
@@ -148,50 +151,52 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
       continue;
     }
 
-    // If the client's lists have changed in the meantime, the next acquire must compare them with
-    // the metadata again.
-    const auto restart = observe(server, key, latest, lease);
-    server.state<Agreement>().membership.store(&membership() == before ? before : nullptr,
-                                               std::memory_order_release);
-    if (restart) report_restart(server, key, *restart);
+    // Remember which of the client's lists matched, so that the next acquire can skip these checks.
+    // Store null if the lists have changed in the meantime, which forces a new comparison.
+    const auto lost_lease_duration = observe(server, key, latest, lease);
+    server.state<VerifiedMembership>().membership.store(
+        &membership() == membership_before ? membership_before : nullptr,
+        std::memory_order_release);
+    if (lost_lease_duration) report_restart(server, key, *lost_lease_duration);
     return metadata;
   }
   raise_metadata_not_stored(server, key);
 }
 
-/// The tracker is told about a new cache generation only after the checks have passed, so if a
-/// check throws, the next call repeats it.
+/// The tracker learns a new metadata id only after the checks below have passed. If a check throws,
+/// the id is therefore still new at the next call, which repeats the check.
 std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& latest,
                                              milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
   assert(is_confirmed(latest.metadata));
   const ServerMetadata& metadata = *latest.metadata->parsed;
-  std::optional<milliseconds> restart;
+  std::optional<milliseconds> lost_lease_duration;
   const auto update_tracker = [&] {
     const std::int64_t last_flush = tracker.needs_last_flush(metadata)
                                         ? server.execute(key.text(), &Connection::read_last_flush)
                                         : 0;
-    restart = tracker.observe(metadata, latest.metadata->cas.id, lease, latest.incarnation,
-                              Clock::now(), last_flush);
+    lost_lease_duration = tracker.observe(metadata, latest.metadata->cas.id, lease,
+                                          latest.incarnation, Clock::now(), last_flush);
   };
 
-  // What looks like a new cache generation may be a second server behind the same name. Also, the
-  // client that created the metadata may not have known this client's leases, so record them for
-  // the restart guards of other clients.
+  // A new metadata id usually means a restart or flush, but it may also be a second server behind
+  // the same name, so check the addresses. Then record this client's longest lease on the server.
+  // The client that created the metadata may not have known that lease, and other clients must wait
+  // for it to expire.
   const auto check_new_generation = [&] {
     check_addresses(membership_tracker_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
-      note_earlier_lease(server, key.text(), metadata.id, earlier, WriteAs::other_client);
+      note_earlier_lease(server, key.text(), metadata.id, earlier, MarkerWriter::other_client);
     update_tracker();
   };
 
-  // Only one thread runs the check. The others wait for it, and then find the generation already
-  // known.
+  // Only one thread runs the check. The others wait for it, and then find that the tracker already
+  // knows the new id.
   while (metadata.id != tracker.id()) {
-    if (server.first_contact().run(key.text(), check_new_generation)) return restart;
+    if (server.first_contact().run(key.text(), check_new_generation)) return lost_lease_duration;
   }
   update_tracker();
-  return restart;
+  return lost_lease_duration;
 }
 
 void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {
@@ -211,14 +216,15 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || admission.is_restart_pause) return admission;
 
-  // The guard counts from when this client first saw the cache generation. Read the server's clock,
-  // which may prove that the metadata is older and so shorten the wait.
+  // The wait after a restart or flush counts from when this client first saw the new metadata. Read
+  // the server's clock, which may prove that the metadata is older and so shorten the wait.
   (void)server.time(key);
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || lease <= options_.restart_window) return admission;
 
-  // The guard may be closed only because the requested lease is long. The `^earlier` marker shows
-  // whether such leases were in use before the restart.
+  // The acquire may still be waiting only because its lease is long and an erased lease is assumed
+  // to be as long. The item `^earlier` records the longest lease that was actually in use before
+  // the restart, which may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
@@ -229,14 +235,15 @@ bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedM
   return versioned && versioned->parsed &&
          server.restart_tracker().is_current(*versioned->parsed, versioned->cas.id, lease,
                                              incarnation) &&
-         server.state<Agreement>().membership.load(std::memory_order_acquire) == &membership();
+         server.state<VerifiedMembership>().membership.load(std::memory_order_acquire) ==
+             &membership();
 }
 
 bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                              milliseconds lease, const Key& key) {
-  // A server list change would not wait for a lease longer than the metadata records. A metadata id
-  // that has reappeared reveals a second server behind the address, which may have granted the key
-  // to another client.
+  // Reject a lease longer than the metadata records, because a server list change would not wait
+  // for it to expire. Also reject metadata whose id had already been replaced. It reveals a second
+  // server behind the address, which may have granted the key to another client.
   if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
   if (server.restart_tracker().has_reappeared(*versioned->parsed, versioned->cas.sent_at))
     return false;
@@ -244,7 +251,7 @@ bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetada
   // A process that only renews leases must also notice a repointed host name or a server list
   // change.
   check_hostname(membership_tracker_, server, key);
-  server.restart_tracker().note_seen(*versioned->parsed);
+  server.restart_tracker().note_metadata_seen(*versioned->parsed);
   membership_tracker_.learn(server, *versioned, key);
   return true;
 }
@@ -253,7 +260,8 @@ void Cluster::check(Server& server, const std::optional<VersionedMetadata>& vers
                     const Key& key) {
   if (!versioned) return;
   if (!versioned->parsed) reject_metadata(server, versioned->text, key);
-  if (versioned->parsed->confirmed) learn_with_peers(membership_tracker_, server, *versioned, key);
+  if (versioned->parsed->confirmed)
+    update_lists_consulting_peers(membership_tracker_, server, *versioned, key);
   report_list_change(server);
 }
 

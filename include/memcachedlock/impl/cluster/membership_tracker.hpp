@@ -20,13 +20,13 @@
 namespace memcachedlock::detail {
 
 /// The server lists that a client uses. There is normally one. During a server list change, both
-/// the old and the new list apply (a joint configuration), and a key must be locked on its home
-/// server in each.
+/// the old and the new list apply (a joint configuration), and a key must be locked on the server
+/// that each list assigns to it (its home server in that list).
 struct Membership {
   const Routing* list = nullptr;
   const Routing* next = nullptr;
 
-  /// Whether one of the lists has `server` as the home server of `key`.
+  /// Whether one of the lists assigns `key` to `server`.
   [[nodiscard]] bool is_home(const Server& server, const Key& key) const {
     return &list->server_of(key) == &server ||
            (next != nullptr && &next->server_of(key) == &server);
@@ -49,10 +49,10 @@ class ListMismatchCache {
   void clear();
 
  private:
-  [[nodiscard]] bool concerns(const Server& server) const MCL_REQUIRES(atfork_mutex);
+  [[nodiscard]] bool applies_to(const Server& server) const MCL_REQUIRES(atfork_mutex);
 
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
-  Clock::time_point recent_until_ MCL_GUARDED_BY(atfork_mutex){};
+  Clock::time_point cached_until_ MCL_GUARDED_BY(atfork_mutex){};
 };
 
 /// Tracks a client's Membership, which starts as the configured list and changes only when server
@@ -65,8 +65,8 @@ class MembershipTracker {
   MembershipTracker(std::string_view servers, const ClientOptions& options);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
-  [[nodiscard]] RoutingCache& known() noexcept { return known_; }
-  [[nodiscard]] const RoutingCache& known() const noexcept { return known_; }
+  [[nodiscard]] RoutingCache& known() noexcept { return routing_cache_; }
+  [[nodiscard]] const RoutingCache& known() const noexcept { return routing_cache_; }
   [[nodiscard]] ListMismatchCache& mismatch_cache() noexcept { return mismatch_cache_; }
   /// Returns the configured list, or the old list if the client was configured with `OLD>NEW`.
   [[nodiscard]] const Routing& configured() const noexcept { return *configured_; }
@@ -78,9 +78,11 @@ class MembershipTracker {
   /// ServersDiffer if the metadata has a different list that no such change explains, and
   /// ServerError if its list is invalid.
   void learn(Server& server, const VersionedMetadata& versioned, const Key& key);
-  /// Throws ServersDiffer if a list in the metadata contains the server's name, but does not mark
-  /// that entry as the server itself.
-  void check_self_entries(const Server& server, const ServerMetadata& metadata, const Key& key);
+  /// Checks that this client's name for the server leads to the same machine as it does for other
+  /// clients. Each stored list records which of its names is the server's own. Throws ServersDiffer
+  /// if a list contains this client's name for the server, but records another name or none as its
+  /// own.
+  void check_server_name(const Server& server, const ServerMetadata& metadata, const Key& key);
   /// Returns the Routing for a list in the server's metadata. Throws ServerError if the list is
   /// invalid.
   const Routing& routing_of(const StoredServerList& list, const Server& server, const Key& key);
@@ -102,40 +104,44 @@ class MembershipTracker {
   /// Returns the current or configured list that matches the stored `list`, or null if none does.
   [[nodiscard]] const Routing* find_matching(const StoredServerList& list,
                                              const Server& server) const;
-  void check_self_entry(const Server& server, const StoredServerList& list, const Key& key);
+  void check_server_name_in_list(const Server& server, const StoredServerList& list,
+                                 const Key& key);
   /// Returns the membership that the client should use after seeing this metadata.
   [[nodiscard]] Membership membership_after(Server& server, const VersionedMetadata& versioned,
                                             const Key& key);
-  [[nodiscard]] Membership membership_in_move(const Server& server, const ServerMetadata& metadata,
-                                              bool was_never_lost, const Key& key);
+  [[nodiscard]] Membership membership_during_change(const Server& server,
+                                                    const ServerMetadata& metadata,
+                                                    bool was_never_lost, const Key& key);
   /// Throws ServersDiffer if a client with credentials would connect to a list that it was not
   /// configured with.
-  void check_login(const Membership& next, const Server& server, const Key& key);
-  void use(const Membership& next);
+  void check_credentials_allow_lists(const Membership& next, const Server& server, const Key& key);
+  void set_membership(const Membership& next);
 
   const ClientOptions& options_;
-  RoutingCache known_;
+  RoutingCache routing_cache_;
   ListMismatchCache mismatch_cache_;
   const Routing* configured_ = nullptr;
   const Routing* configured_next_ = nullptr;
   GrowOnlyList<Membership> memberships_;
   std::atomic<const Membership*> membership_{nullptr};
-  std::atomic<const Membership*> last_move_{nullptr};
-  /// ServerMetadata::floor of the last server list change. A server that shows the old list with a
-  /// higher fencing epoch has reverted the change.
-  std::atomic<std::uint64_t> floor_{0};
+  std::atomic<const Membership*> last_list_change_{nullptr};
+  /// The minimum fencing epoch that the last server list change set for reassigned keys
+  /// (ServerMetadata::floor). If a server stores only the old list but has a higher epoch than
+  /// this, the change was reverted.
+  std::atomic<std::uint64_t> list_change_min_epoch_{0};
   // The list that was last reported to the observer, or initially the configured list.
-  std::atomic<const Routing*> announced_{nullptr};
+  std::atomic<const Routing*> last_reported_list_{nullptr};
 };
 
 /// The servers on which a key must be locked, according to one server's metadata. During a server
 /// list change there may be two.
 struct Placement {
-  /// Whether the server that stores the metadata is a home server of the key.
+  /// Whether the key must be locked on the server whose metadata this is.
   bool includes_this_server = false;
-  /// The home server in the current (old) list, or null if that is this server.
+  /// The server that stores the key under the current (old) list, or null if that is this server.
   Server* current_home = nullptr;
-  /// The home server in the new list, or null if that is this server or there is no new list.
+  /// The server that stores the key under the new list, or null if that is this server or there is
+  /// no new list.
   Server* next_home = nullptr;
   [[nodiscard]] bool is_only_this_server() const {
     return includes_this_server && current_home == nullptr && next_home == nullptr;

@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Returns whether the server's stored list is equivalent to `ours`. Two single-server lists are
-/// equivalent even if they name the server differently, because that server is the home server of
+/// equivalent even if they name the server differently, because that one server stores
 /// every key either way.
 bool matches_list(const Routing* ours, const StoredServerList& list, const Server& server) {
   if (ours == nullptr) return false;
@@ -29,11 +29,11 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
 }  // namespace
 
 MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptions& options)
-    : options_(options), known_(options) {
+    : options_(options), routing_cache_(options) {
   servers = strip_setting(servers);  // Quotation marks may enclose both lists.
   const auto arrow = servers.find('>');
   try {
-    configured_ = &known_.routing(servers.substr(0, arrow));
+    configured_ = &routing_cache_.routing(servers.substr(0, arrow));
   } catch (const InvalidServers&) {
     // The `>` may be part of a password. Parse the whole text in that case, because only its error
     // message redacts the password.
@@ -41,50 +41,52 @@ MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptio
     throw;
   }
   if (arrow != std::string_view::npos) {
-    configured_next_ = &known_.routing(servers.substr(arrow + 1));
+    configured_next_ = &routing_cache_.routing(servers.substr(arrow + 1));
   }
-  announced_.store(configured_);
-  use({configured_, nullptr});
+  last_reported_list_.store(configured_);
+  set_membership({configured_, nullptr});
 }
 
 void MembershipTracker::learn(Server& server, const VersionedMetadata& versioned, const Key& key) {
   assert(versioned.parsed != nullptr);
-  if (versioned.parsed->next) floor_.store(versioned.parsed->floor);
+  if (versioned.parsed->next) list_change_min_epoch_.store(versioned.parsed->floor);
   const Membership next = membership_after(server, versioned, key);
   if (membership() == next) return;
-  check_login(next, server, key);
-  use(next);
+  check_credentials_allow_lists(next, server, key);
+  set_membership(next);
 }
 
-void MembershipTracker::use(const Membership& next) {
+void MembershipTracker::set_membership(const Membership& next) {
   const Membership& stored = memberships_.find_or_add(
       [&](const Membership& candidate) { return candidate == next; }, next);
   membership_.store(&stored, std::memory_order_release);
-  if (next.next != nullptr) last_move_.store(&stored);
+  if (next.next != nullptr) last_list_change_.store(&stored);
 }
 
 const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& server,
                                              const Key& key) {
   if (const Routing* const matching = find_matching(list, server)) return *matching;
   try {
-    const Routing& parsed = known_.routing(list.text);
+    const Routing& parsed = routing_cache_.routing(list.text);
     if (parsed.text() == list.text) return parsed;
   } catch (const InvalidServers&) {
-    // Any application could have written the text, so reject it below as foreign data.
+    // Another application may have written the item. reject_metadata() below reports it as
+    // unrecognized.
   }
   reject_metadata(server, list.text, key);
 }
 
 bool MembershipTracker::precedes(const StoredServerList& list, const Server& server,
                                  const Membership& membership) const {
-  const Membership* const move = last_move_.load();
-  return move != nullptr && move->next == membership.list && matches_list(move->list, list, server);
+  const Membership* const last_change = last_list_change_.load();
+  return last_change != nullptr && last_change->next == membership.list &&
+         matches_list(last_change->list, list, server);
 }
 
 void MembershipTracker::report_list_change(const Server& server) {
   const Membership current = membership();
-  if (current.next != nullptr || announced_.load() == current.list) return;
-  const Routing* const before = announced_.exchange(current.list);
+  if (current.next != nullptr || last_reported_list_.load() == current.list) return;
+  const Routing* const before = last_reported_list_.exchange(current.list);
   if (before == current.list) return;
   const std::string lists = fmt::format("{} > {}", before->text(), current.list->text());
   notify_observer(options_,
@@ -114,10 +116,11 @@ const Routing* MembershipTracker::find_matching(const StoredServerList& list,
   return nullptr;
 }
 
-/// Throws ServersDiffer if the list has this server's name, but marks another entry as this server.
-void MembershipTracker::check_self_entry(const Server& server, const StoredServerList& list,
-                                         const Key& key) {
-  if (list.self == server.name() || !names_server(list.text, server.name())) return;
+/// Throws ServersDiffer if the list contains this client's name for the server, but the server is
+/// known in that list by another name or not at all.
+void MembershipTracker::check_server_name_in_list(const Server& server,
+                                                  const StoredServerList& list, const Key& key) {
+  if (list.self == server.name() || !list_contains_server(list.text, server.name())) return;
   const std::string message =
       list.self.empty() ? fmt::format("{} points to a server that is not in the list \"{}\"",
                                       server.name(), list.text)
@@ -131,23 +134,24 @@ void MembershipTracker::check_self_entry(const Server& server, const StoredServe
       key);
 }
 
-void MembershipTracker::check_self_entries(const Server& server, const ServerMetadata& metadata,
-                                           const Key& key) {
-  check_self_entry(server, metadata.list, key);
-  if (metadata.next) check_self_entry(server, *metadata.next, key);
+void MembershipTracker::check_server_name(const Server& server, const ServerMetadata& metadata,
+                                          const Key& key) {
+  check_server_name_in_list(server, metadata.list, key);
+  if (metadata.next) check_server_name_in_list(server, *metadata.next, key);
 }
 
 Membership MembershipTracker::membership_after(Server& server, const VersionedMetadata& versioned,
                                                const Key& key) {
   const ServerMetadata& metadata = *versioned.parsed;
-  check_self_entries(server, metadata, key);
+  check_server_name(server, metadata, key);
   // If the server never lost its metadata, only a server list change can have altered its list.
   const bool was_never_lost =
       server.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
-  if (metadata.next) return membership_in_move(server, metadata, was_never_lost, key);
+  if (metadata.next) return membership_during_change(server, metadata, was_never_lost, key);
   const Membership current = membership();
   if (matches_list(current.list, metadata.list, server)) {
-    const bool was_reverted = current.next != nullptr && metadata.fencing_epoch > floor_.load();
+    const bool was_reverted =
+        current.next != nullptr && metadata.fencing_epoch > list_change_min_epoch_.load();
     return was_reverted ? Membership{current.list, nullptr} : current;
   }
   if (matches_list(current.next, metadata.list, server)) return {current.next, nullptr};
@@ -173,9 +177,9 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
 }
 
 /// Implements membership_after() for metadata that contains both lists of a server list change.
-Membership MembershipTracker::membership_in_move(const Server& server,
-                                                 const ServerMetadata& metadata,
-                                                 bool was_never_lost, const Key& key) {
+Membership MembershipTracker::membership_during_change(const Server& server,
+                                                       const ServerMetadata& metadata,
+                                                       bool was_never_lost, const Key& key) {
   const Membership current = membership();
   const Routing* list = find_matching(metadata.list, server);
   const Routing* const next = find_matching(*metadata.next, server);
@@ -187,16 +191,18 @@ Membership MembershipTracker::membership_in_move(const Server& server,
                     current.list->text(), server.name(), metadata.list.text, metadata.next->text),
         key);
   }
-  // If the old list has a single server, the metadata may name that server differently than this
-  // client does. A matching new list shows that it is the same change.
-  const bool is_this_move = next != nullptr && next == current.next && metadata.list.has_one();
-  if (list == nullptr && is_this_move && current.list->servers().size() == 1) list = current.list;
+  // Clients of a single server may call it by different names, so the stored old list may not match
+  // ours textually. If the new list matches, this is the change that the client is already
+  // following, so keep our version of the old list.
+  const bool is_same_change = next != nullptr && next == current.next && metadata.list.has_one();
+  if (list == nullptr && is_same_change && current.list->servers().size() == 1) list = current.list;
   return {list != nullptr ? list : &routing_of(metadata.list, server, key),
           next != nullptr ? next : &routing_of(*metadata.next, server, key)};
 }
 
 /// Without this check, forged metadata could make the client send its password to any server.
-void MembershipTracker::check_login(const Membership& next, const Server& server, const Key& key) {
+void MembershipTracker::check_credentials_allow_lists(const Membership& next, const Server& server,
+                                                      const Key& key) {
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
     if (list == nullptr || list == configured_ || list == configured_next_) continue;
@@ -214,7 +220,7 @@ void ListMismatchCache::raise(const SharedFailure& failure, const std::string& k
     auto shared = std::make_shared<const SharedFailure>(failure);
     const MutexLock lock(atfork_mutex);
     failure_.swap(shared);
-    recent_until_ = Clock::now() + std::chrono::seconds(1);
+    cached_until_ = Clock::now() + std::chrono::seconds(1);
   }
   failure.raise(key);
 }
@@ -223,7 +229,7 @@ void ListMismatchCache::raise_if_recent(const Server& server, const std::string&
   std::shared_ptr<const SharedFailure> recent;
   {
     const MutexLock lock(atfork_mutex);
-    if (!concerns(server) || Clock::now() >= recent_until_) return;
+    if (!applies_to(server) || Clock::now() >= cached_until_) return;
     recent = failure_;
   }
   recent->raise(key);
@@ -231,10 +237,10 @@ void ListMismatchCache::raise_if_recent(const Server& server, const std::string&
 
 bool ListMismatchCache::has_mismatch(const Server& server) const {
   const MutexLock lock(atfork_mutex);
-  return concerns(server);
+  return applies_to(server);
 }
 
-bool ListMismatchCache::concerns(const Server& server) const {
+bool ListMismatchCache::applies_to(const Server& server) const {
   if (failure_ == nullptr) return false;
   return failure_->kind != SharedFailure::Kind::replaced || failure_->server == server.name();
 }

@@ -14,17 +14,19 @@ namespace memcachedlock::detail {
 /// same lock. Existing clients therefore resolve the name in the background, at most once per
 /// second. If the new server is still unused, they leave a marker on it for 10 s, which stops new
 /// clients from locking there.
-bool has_hostname_moved(Server& server);
+bool was_hostname_repointed(Server& server);
 
 /// Returns the options for a temporary Server that connects to one specific IP address of `server`.
-ClientOptions options_for_addresses(const Server& server);
+ClientOptions options_for_direct_connection(const Server& server);
 
-/// Checks in the background which of Server::incarnations() are still running, because a name may
-/// point to a new server while the old one still grants locks to other clients.
+/// Checks in the background which of the memcached processes that were reached under this server's
+/// name are still running. The name may point to a new server while the old one still grants locks
+/// to other clients.
 void check_incarnations_async(Server& server) noexcept;
 
-/// Returns whether the metadata is the marker that has_hostname_moved() leaves. The marker's list
-/// holds the address of the old server.
+/// Returns whether the metadata is only the placeholder that was_hostname_repointed() writes to a
+/// new server to stop clients from locking there. Its server list holds the address of the old
+/// server.
 bool is_moved_marker(const ServerMetadata& metadata);
 
 }  // namespace memcachedlock::detail

@@ -22,29 +22,30 @@ using std::chrono::seconds;
 
 constexpr seconds check_interval{1};
 constexpr seconds marker_lifetime{10};
-// Real metadata never has this fencing epoch, because real epochs are timestamps in nanoseconds.
+// Identifies the placeholder metadata that blocks locking on a new server. Real metadata never has
+// this fencing epoch, because real epochs are timestamps in nanoseconds.
 constexpr std::uint64_t marker_fencing_epoch = 1;
 
 /// The result of the background checks of a server's host name.
-struct NameState {
+struct HostnameState {
   std::atomic<Clock::time_point> last_lookup{Clock::time_point::min()};
   /// Whether the name now points to a different server that other clients use.
-  std::atomic<bool> leads_to_used_server{false};
+  std::atomic<bool> points_to_other_active_server{false};
 };
 
-/// The state is shared, because a NameCheck may outlive the server.
-struct NameOfServer {
-  const std::shared_ptr<NameState> state = std::make_shared<NameState>();
+/// The state is shared, because a HostnameCheck may outlive the server.
+struct SharedHostnameState {
+  const std::shared_ptr<HostnameState> state = std::make_shared<HostnameState>();
 };
 
-class NameCheck final : public Scheduler::Task {
+class HostnameCheck final : public Scheduler::Task {
  public:
-  explicit NameCheck(Server& server)
+  explicit HostnameCheck(Server& server)
       : server_(server.address()),
-        options_(options_for_addresses(server)),
-        state_(server.state<NameOfServer>().state),
-        known_id_(server.restart_tracker().id()),
-        in_use_{server.incarnations()->last().address, server_.port} {}
+        options_(options_for_direct_connection(server)),
+        state_(server.state<SharedHostnameState>().state),
+        known_metadata_id_(server.restart_tracker().id()),
+        address_in_use_{server.incarnations()->last().address, server_.port} {}
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
@@ -58,14 +59,16 @@ class NameCheck final : public Scheduler::Task {
  private:
   void check(milliseconds limit) {
     const std::vector<std::string> addresses = resolve_cached(server_.host, limit).addresses;
-    if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
+    if (std::find(addresses.begin(), addresses.end(), address_in_use_.host) != addresses.end())
+      return;
     Server new_server({addresses.front(), server_.port}, options_);
     const auto new_metadata = read_metadata(new_server, {}, limit).metadata;
-    if (id_of(new_metadata) == known_id_) return;  // It is the same server at another address.
-    Server old_server(in_use_, options_);
-    if (id_of(read_metadata(old_server, {}, limit).metadata) != known_id_) return;
+    if (id_of(new_metadata) == known_metadata_id_)
+      return;  // It is the same server at another address.
+    Server old_server(address_in_use_, options_);
+    if (id_of(read_metadata(old_server, {}, limit).metadata) != known_metadata_id_) return;
     if (new_metadata && !(new_metadata->parsed && is_moved_marker(*new_metadata->parsed))) {
-      state_->leads_to_used_server.store(true);
+      state_->points_to_other_active_server.store(true);
       return;
     }
     const auto make_marker = [&](const ClockReading&, std::int64_t created_at) {
@@ -73,7 +76,7 @@ class NameCheck final : public Scheduler::Task {
       marker.id = random_bits();
       marker.fencing_epoch = marker_fencing_epoch;
       marker.created_at = created_at;
-      marker.list.text = in_use_.to_string();
+      marker.list.text = address_in_use_.to_string();
       return std::optional(marker);
     };
     (void)write_metadata(new_server, {}, make_marker,
@@ -83,33 +86,36 @@ class NameCheck final : public Scheduler::Task {
 
   const ServerAddress server_;
   const ClientOptions options_;
-  const std::shared_ptr<NameState> state_;
-  const std::uint64_t known_id_;
-  const ServerAddress in_use_;
+  const std::shared_ptr<HostnameState> state_;
+  const std::uint64_t known_metadata_id_;
+  const ServerAddress address_in_use_;
 };
 
-/// Determines which of the server incarnations that the client has seen have terminated.
+/// Determines which of the memcached processes that the client has reached under one name have
+/// exited.
 class IncarnationCheck final : public Scheduler::Task {
  public:
   explicit IncarnationCheck(const Server& server)
       : incarnations_(server.incarnations()),
         port_(server.address().port),
-        options_(options_for_addresses(server)) {}
+        options_(options_for_direct_connection(server)) {}
 
-  /// Checks the latest incarnation first, because its address may soon stop responding altogether.
+  /// Checks the most recently seen process first. An exit can be proven only while the address
+  /// still refuses connections, and it may soon stop responding altogether.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations running = incarnations_->running();
     for (auto incarnation = running.rbegin();
          incarnation != running.rend() && !Scheduler::is_stopping(); ++incarnation) {
-      if (has_ended(*incarnation)) incarnations_->note_end(*incarnation);
+      if (has_exited(*incarnation)) incarnations_->note_exited(*incarnation);
     }
     return std::nullopt;
   }
 
  private:
-  [[nodiscard]] bool has_ended(const ServerIncarnation& incarnation) const try {
+  [[nodiscard]] bool has_exited(const ServerIncarnation& incarnation) const try {
     const ServerAddress address{incarnation.address, port_};
-    // Connect without sending anything, so that a closed port surfaces as a Failure.
+    // First connect without sending anything. A closed port then throws a Failure of the kind
+    // `not_listening`, which proves that the process has exited.
     (void)RawSocket(address, std::nullopt, options_.connect_timeout);
     Server server(address, options_);
     return read_metadata(server, {}).incarnation != incarnation.id;
@@ -126,7 +132,7 @@ class IncarnationCheck final : public Scheduler::Task {
 
 }  // namespace
 
-ClientOptions options_for_addresses(const Server& server) {
+ClientOptions options_for_direct_connection(const Server& server) {
   ClientOptions options = server.options();
   options.observer = nullptr;
   options.tls = tls_options_for(server.address(), options);
@@ -149,10 +155,10 @@ bool is_moved_marker(const ServerMetadata& metadata) {
   return metadata.fencing_epoch == marker_fencing_epoch && metadata.list.self.empty();
 }
 
-bool has_hostname_moved(Server& server) {
+bool was_hostname_repointed(Server& server) {
   if (!server.uses_hostname()) return false;
-  NameState& state = *server.state<NameOfServer>().state;
-  if (state.leads_to_used_server.exchange(false)) return true;
+  HostnameState& state = *server.state<SharedHostnameState>().state;
+  if (state.points_to_other_active_server.exchange(false)) return true;
   const auto now = Clock::now();
   auto last = state.last_lookup.load();
   // Skip the lookup on first use, because many processes exit soon afterward.
@@ -161,7 +167,7 @@ bool has_hostname_moved(Server& server) {
   if (!state.last_lookup.compare_exchange_strong(last, now) || is_first) return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
-    (void)server.check_scheduler().schedule(std::make_shared<NameCheck>(server),
+    (void)server.check_scheduler().schedule(std::make_shared<HostnameCheck>(server),
                                             {now, now + check_interval});
   } catch (const std::exception&) {
     // No thread or memory was available. The next call retries.

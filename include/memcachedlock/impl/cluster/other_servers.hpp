@@ -26,24 +26,25 @@ struct PeerResponse {
 };
 /// Reads the metadata of all `servers` in parallel. If a server fails slowly, opens its circuit
 /// breaker for 5 s.
-std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key);
+std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key);
 
-/// Calls MembershipTracker::learn(). On a mismatch, consults the other servers that the client has
-/// used and tries again, because they may show a server list change that explains it.
-void learn_with_peers(MembershipTracker& membership_tracker, Server& server,
-                      const VersionedMetadata& versioned, const Key& key);
+/// Updates the client's server lists from the metadata of `server`. On a mismatch, consults the
+/// other servers that the client has used and tries again, because they may show a server list
+/// change that explains it.
+void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server& server,
+                                   const VersionedMetadata& versioned, const Key& key);
 /// Called when the server `unresponsive` fails to respond. Returns whether the other servers show
 /// that the server list has changed. Throws ServersDiffer.
 bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
                         const Key& key);
 
-/// Raises ServerMetadata::max_lease to `lease` on all servers, because a later bootstrap or server
-/// list change may take the value from any of them. The server `here` is updated last, so its
-/// metadata proves that the others have been updated.
+/// Raises ServerMetadata::max_lease to `lease` on all servers, because the initialization of a
+/// restarted server, or a server list change, may take the value from any of them. `target` is
+/// updated last, so a client that sees the value there knows that the others have it too.
 ///
-/// Throws Unavailable if `here` does not respond. A failure of another server throws only if the
-/// last argument is true.
-void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
+/// Throws Unavailable if `target` does not respond. A failure of another server throws only if
+/// `require_all` is true.
+void raise_longest_lease(MembershipTracker& membership_tracker, Server& target, const Key& key,
                          std::chrono::milliseconds lease, bool require_all);
 
 }  // namespace memcachedlock::detail

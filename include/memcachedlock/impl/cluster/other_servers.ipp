@@ -56,7 +56,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* e
   return servers;
 }
 
-std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key) {
+std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key) {
   std::vector<PeerResponse> responses;
   responses.reserve(servers.size());
   std::vector<PeerResponse*> contacted;
@@ -77,8 +77,8 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
   return responses;
 }
 
-void learn_with_peers(MembershipTracker& membership_tracker, Server& server,
-                      const VersionedMetadata& versioned, const Key& key) {
+void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server& server,
+                                   const VersionedMetadata& versioned, const Key& key) {
   try {
     membership_tracker.learn(server, versioned, key);
     return;
@@ -88,7 +88,7 @@ void learn_with_peers(MembershipTracker& membership_tracker, Server& server,
     std::erase_if(others, [](Server* other) {
       return !other->restart_tracker().has_seen_metadata() || other->breaker().is_silent();
     });
-    for (const PeerResponse& response : send_to_all(others, key)) {
+    for (const PeerResponse& response : read_all_metadata(others, key)) {
       if (!is_confirmed(response.metadata)) continue;
       try {
         membership_tracker.learn(*response.from, *response.metadata, key);
@@ -106,10 +106,10 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
   const Membership before = membership_tracker.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
-  for (const PeerResponse& response : send_to_all(others, key)) {
+  for (const PeerResponse& response : read_all_metadata(others, key)) {
     if (!is_confirmed(response.metadata)) continue;
     try {
-      learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
+      update_lists_consulting_peers(membership_tracker, *response.from, *response.metadata, key);
       membership_tracker.report_list_change(*response.from);
       if (membership_tracker.membership() != before) return true;
     } catch (const ServersDiffer&) {
@@ -121,9 +121,9 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
   return false;
 }
 
-void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
+void raise_longest_lease(MembershipTracker& membership_tracker, Server& target, const Key& key,
                          std::chrono::milliseconds lease, bool require_all) {
-  const auto check = [&](const std::vector<PeerResponse>& others) {
+  const auto throw_if_any_failed = [&](const std::vector<PeerResponse>& others) {
     for (const PeerResponse& other : others) {
       if (!require_all || other.error.empty()) continue;
       throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
@@ -135,9 +135,9 @@ void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, co
   // Read all servers before writing to any, because clients assume that a lease recorded on one
   // server is recorded on all.
   std::vector<PeerResponse> others =
-      send_to_all(other_servers(membership_tracker.membership(), &here), key);
-  check(others);
-  const auto own_metadata = read_metadata(here, key.text()).metadata;
+      read_all_metadata(other_servers(membership_tracker.membership(), &target), key);
+  throw_if_any_failed(others);
+  const auto target_metadata = read_metadata(target, key.text()).metadata;
   in_parallel(others, [&](PeerResponse& other) {
     try {
       raise_max_lease_on(*other.from, key, lease, other.metadata);
@@ -145,8 +145,8 @@ void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, co
       other.error = error.what();
     }
   });
-  check(others);
-  raise_max_lease_on(here, key, lease, own_metadata);
+  throw_if_any_failed(others);
+  raise_max_lease_on(target, key, lease, target_metadata);
 }
 
 }  // namespace memcachedlock::detail

@@ -1,8 +1,9 @@
 // Polls servers in the background. The servers of majority locks are polled for the lifetime of
 // their client.
 //
-// A restart guard starts only when the first client notices the restart. A server that no lock
-// currently needs must therefore be polled too, or its guard would still be closed when it has to
+// After a restart, a server grants no locks until the erased leases would have expired (the restart
+// guard), and that wait starts only when the first client notices the restart. A server that no
+// lock currently needs must therefore be polled too, or it would still be waiting when it has to
 // take over from a failed server.
 #pragma once
 
@@ -13,13 +14,15 @@
 
 namespace memcachedlock::detail {
 
-/// Starts polling all servers of the list, six times per restart guard period for this lease.
+/// Starts polling all servers of the list, so that restarts are noticed early. The interval is a
+/// sixth of `lease` or of ClientOptions::restart_window, whichever is longer, but at least 500 ms.
 /// Servers that the client has not used yet are polled immediately. Idempotent.
 void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
 
-/// Schedules a poll of the server, which creates the metadata from which all restart guards count.
-/// The poll repeats every second until `until`, so that the guards of two restarts do not add up.
+/// Schedules a poll that recreates the metadata of a restarted server, because the wait before it
+/// grants locks again counts from the creation of that metadata. The poll repeats every second
+/// until `until`, so that the wait after a second restart also starts promptly.
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until = {}) noexcept;
 

@@ -26,7 +26,7 @@ Scheduler::Times poll_after(milliseconds delay) {
   return Scheduler::Times::low_priority(Clock::now() + delay);
 }
 
-Scheduler::Times probe_time(Server& server) {
+Scheduler::Times next_probe_times(Server& server) {
   const auto delay = std::chrono::ceil<milliseconds>(server.breaker().next_probe() - Clock::now());
   return poll_after(std::max(delay, milliseconds(0)));
 }
@@ -55,20 +55,22 @@ class RestartPoll final : public Scheduler::Task {
   RestartPoll(const std::shared_ptr<Cluster>& cluster, Server& server)
       : cluster_(cluster), server_(server) {}
 
-  void repeat_until(Clock::time_point end) noexcept { end_ = std::max(end_.load(), end); }
+  void repeat_until(Clock::time_point end) noexcept {
+    repeat_until_ = std::max(repeat_until_.load(), end);
+  }
 
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
     poll_now(*cluster, server_, {}, limit);
     const Scheduler::Times next = poll_after(2 * shortest_poll_interval);
-    return next.due < end_.load() ? std::optional(next) : std::nullopt;
+    return next.due < repeat_until_.load() ? std::optional(next) : std::nullopt;
   }
 
  private:
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
-  std::atomic<Clock::time_point> end_{};
+  std::atomic<Clock::time_point> repeat_until_{};
 };
 
 class ServerPoll final : public Scheduler::Task {
@@ -112,20 +114,22 @@ class RecoveryProbe final : public Scheduler::Task {
       breaker.note_probe(began, Clock::now());
     }
 
-    // Once no MemcachedClient is left, continue only while callers keep asking for the probe.
-    // Otherwise two overlapping probes could keep the cluster alive forever. A failed handshake or
-    // authentication is expensive, so it is also retried only on behalf of callers.
+    // In two cases, keep probing only if a caller has skipped this server in the last 5 s. One is
+    // that the server is no longer in use, for example because no MemcachedClient is left. A
+    // running probe holds a reference to the cluster, so overlapping probes could keep it alive
+    // forever. The other is that each probe repeats expensive work, such as a failing TLS
+    // handshake.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
     const bool should_continue =
-        (is_in_use && !is_costly_to_retry) || Clock::now() < wanted_until_.load();
-    return should_continue ? std::optional(probe_time(server_)) : std::nullopt;
+        (is_in_use && !is_costly_to_retry) || Clock::now() < requested_until_.load();
+    return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;
   }
 
-  void note_caller() noexcept { wanted_until_.store(Clock::now() + std::chrono::seconds(5)); }
+  void note_requested() noexcept { requested_until_.store(Clock::now() + std::chrono::seconds(5)); }
 
  private:
-  std::atomic<Clock::time_point> wanted_until_{};
+  std::atomic<Clock::time_point> requested_until_{};
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
 };
@@ -185,8 +189,8 @@ void ProbingScope::start_probe(Server& server) const noexcept try {
 
   const auto& probe =
       server.state<Pollers>().recovery_probe.get(std::make_shared<RecoveryProbe>(cluster_, server));
-  probe->note_caller();
-  server.acquire_scheduler().schedule(probe, probe_time(server));
+  probe->note_requested();
+  server.acquire_scheduler().schedule(probe, next_probe_times(server));
 } catch (const std::exception&) {
   // Without a thread or memory for the probe, callers must contact the server themselves.
   server.breaker().close();

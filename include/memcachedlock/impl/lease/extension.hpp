@@ -1,4 +1,5 @@
-// Extends the leases of one or more keys, each held at a single server or at a majority.
+// Extends the leases of one or more keys. Each key is held at a single server or, for a majority
+// lock, at two or three servers. The lease at each server is called a replica.
 #pragma once
 
 #include <chrono>
@@ -24,7 +25,8 @@ class Extension final : public ServerBatches<RenewalCall> {
   const bool has_all_leases_;  // False if any of the leases was null.
 };
 
-/// Returns the time at which a waiting acquire should next extend a lease that it already holds.
+/// Returns when to extend `lease` next: after half of its remaining time. An acquire uses this to
+/// keep the keys that it already holds while it waits for others.
 [[nodiscard]] Clock::time_point next_extension_of(const KeyLease& lease);
 
 }  // namespace memcachedlock::detail

@@ -15,8 +15,9 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
 
-  // A fail-open lease may be extended on behalf of a nested fail-closed acquire, which cannot
-  // proceed without the response. The circuit breaker must not treat that request as fail-open.
+  // A fail-open lock can run without memcached, so the circuit breaker readily rejects its
+  // requests. However, this extension may be for a nested fail-closed lock, which cannot proceed
+  // without the response. An extension by an acquire is therefore not sent as fail-open.
   const bool needs_response =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope breaker_scope(lock->cluster,
@@ -43,10 +44,11 @@ bool Extension::finish() {
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;
-      // ZLock::run() does not pass the result on, so the application has not learned of the loss.
+      // The application learns of the loss from the result of its extend call. ZLock is the
+      // exception, because ZLock::run() discards that result.
       if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
-      // An acquire need not announce the loss, because it releases a lost lease, and the release
-      // does.
+      // Report the loss now only if the application requested the extension. An acquire that finds
+      // the lease lost releases it, and that release reports the loss.
       if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
@@ -60,8 +62,9 @@ bool Extension::finish() {
   return !is_lost && has_all_leases_;
 }
 
-/// The two clock reads are separate statements. Within one expression their order would depend on
-/// the compiler, and a simulator seed would not be reproducible.
+/// remaining() also reads the clock, so it is called in a separate statement. Within one
+/// expression, the order of the two reads would depend on the compiler, and a simulator seed would
+/// not reproduce the same run everywhere.
 Clock::time_point next_extension_of(const KeyLease& lease) {
   constexpr std::chrono::milliseconds min_delay{5};
   const auto delay = std::max(lease.remaining() / 2, min_delay);

@@ -1,4 +1,7 @@
 // Hands a lock over to the next waiting thread of this process without releasing it in between.
+//
+// A lock is stored in memcached as a *record* with one *entry* per holder or waiter. Threads of one
+// process wait in a *local queue*. A *cohort* is a series of consecutive hand-overs among them.
 #pragma once
 
 #include "../entry/held_entry.hpp"

@@ -22,22 +22,24 @@ using std::chrono::milliseconds;
 
 // These limit how often and for how long the threads of one process may pass a lock among
 // themselves while other processes wait, so that those processes do not starve.
-constexpr unsigned max_passes = 8;
+constexpr unsigned max_local_hand_overs = 8;
 constexpr milliseconds max_cohort_duration{50};
 
-bool is_cohort_exhausted(const Cohort& cohort) {
-  return cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort_duration;
+bool has_reached_hand_over_limit(const Cohort& cohort) {
+  return cohort.passes >= max_local_hand_overs ||
+         Clock::now() - cohort.since >= max_cohort_duration;
 }
 
-/// Returns whether the thread `next` may take the holder's place in the record. A thread that
-/// already has an entry in the record's queue must wait for that entry to be granted.
+/// Returns whether the waiting thread `next` may replace the current holder in memcached. A thread
+/// that has already joined the queue in memcached may not, and must wait for its turn there.
 ///
-/// If the record has other entries, two more cases are excluded. A shared lock is not handed over,
-/// because the new reader would overtake waiting writers. Neither is the lock of a named owner,
-/// because the owner's other members may hold the lock through the holder's entry.
+/// If other clients also hold or wait for the lock, two more cases are excluded. A shared lock is
+/// not handed over, because the new reader would overtake waiting writers. Neither is a lock with a
+/// named owner, because other threads or processes with that owner name may depend on the holder's
+/// entry.
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
-  if (is_cohort_exhausted(cohort) && own.record.waiters() != 0) return false;
+  if (has_reached_hand_over_limit(cohort) && own.record.waiters() != 0) return false;
   const RoutedLock& theirs = next.lock_request().lock;
   if (theirs.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
@@ -50,17 +52,18 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
 
 /// Returns whether the thread `next` may take over the holder's entry unchanged, which needs no
 /// request (PROTOCOL.md, "Rules of reused entries").
-bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
-    MCL_REQUIRES(own.mutex) {
-  // Reuse is limited, because only a request can reveal that other processes have started to wait.
-  if (is_cohort_exhausted(cohort) || !may_hand_over(own, next, cohort)) return false;
+bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next,
+                            const Cohort& cohort) MCL_REQUIRES(own.mutex) {
+  // Reusing the entry sends no request, so it cannot detect that other processes have started to
+  // wait. Stop after a limited number of hand-overs, so that those processes do not starve.
+  if (has_reached_hand_over_limit(cohort) || !may_hand_over(own, next, cohort)) return false;
 
   // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
   // write of its own.
   if (own.unacked_writes > 0) return false;
 
-  // The entry was admitted for the holder's client and `timeout`, so the next thread must use the
-  // same ones.
+  // The server list and restart checks for this entry were made with the holder's client and
+  // `timeout`, so the next thread must use the same client and `timeout`.
   const RoutedLock& theirs = next.lock_request().lock;
   const bool is_alike = theirs->may_reuse_entry() && theirs->cluster == own.lock->cluster &&
                         theirs->options.timeout == own.lock->options.timeout;
@@ -68,9 +71,9 @@ bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort
   return is_alike && has_time_to_renew && own.lock.is_current();
 }
 
-/// Builds the handoff for a reused entry. The next holder's lease expires when the current one
-/// would have. It is marked as unconfirmed, so that an early background renewal gives a
-/// long-running call its full lease.
+/// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
+/// inherits only the remaining lease time. Setting `confirmed` to false triggers an early
+/// background renewal, which gives the thread a full lease if it holds the lock for long.
 Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& theirs, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   Handoff handoff;
@@ -133,14 +136,15 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
   if (Scheduler::are_stopped()) return false;
-  // A reclaimed entry is not handed over, because other holders that are still reclaiming the lock
-  // would mistake the next thread's entry for that of a new client.
+  // Do not hand over a lock that was restored after a restart or flush. Other holders may still be
+  // restoring theirs, and would take the next thread's entry as a sign that a new client has
+  // acquired the lock.
   if (own.was_sent_again) return false;
   auto next = LocalQueue::claim(*own.lock);
   if (!next) return false;
 
   const LockRequest& lock_request = next->lock_request();
-  if (policy.is_reusable() && may_reuse(own, *next, cohort)) {
+  if (policy.is_reusable() && may_reuse_holder_entry(own, *next, cohort)) {
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
     // Once `is_needed` is cleared, the old lease can no longer renew or remove the entry.
     if (!own.is_needed.exchange(false)) return false;
@@ -159,13 +163,13 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
       Handoff handoff = write_handoff(own, lock_request, acquisition_id, stored);
       const auto& found = handoff.record;
       if (found && found->holds(acquisition_id)) {
-        // If no other process is waiting, start a new cohort, which resets the limits on entry
-        // reuse.
+        // If no other process is waiting, none can starve, so restart the count and the timer that
+        // limit consecutive hand-overs within this process.
         const bool begins_cohort = lock_request.lock->may_reuse_entry() && found->waiters() == 0;
         if (!begins_cohort) handoff.cohort = {cohort.passes + 1, cohort.since};
 
-        // If the waiter has left the local queue in the meantime, removing its new entry wakes the
-        // next waiter.
+        // If the waiting thread has given up in the meantime, remove the entry that was just
+        // written for it, so that the lock passes to the next waiter.
         if (!next->deliver(std::move(handoff)))
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
         return true;

@@ -1,4 +1,6 @@
-// The entries of one lease at its key's home servers, which can change with the server list.
+// Tracks where one lease is stored. A lease has an *entry* in the lock's memcached item at the
+// key's *home server*, the server that the key hashes to. While the server list is changing, a key
+// can have an old and a new home server, and the lease then needs an entry at both.
 #pragma once
 
 #include <atomic>
@@ -12,9 +14,9 @@
 
 namespace memcachedlock::detail {
 
-/// Keeps one entry at each home server of a key. An entry is "needed" (HeldEntry::is_needed) until
-/// it is dropped. The lock is held as long as at least one entry is needed and no needed entry has
-/// expired.
+/// Keeps one entry at each server that stores the key. An entry is "needed" (HeldEntry::is_needed)
+/// until it is dropped, for example because the key has moved to another server. The lock is held
+/// as long as at least one entry is needed and no needed entry has expired.
 ///
 /// Thread safe.
 class JointEntries final : private RenewedEntry::Siblings {
@@ -25,7 +27,7 @@ class JointEntries final : private RenewedEntry::Siblings {
   /// Returns the entry with which the lock was acquired. It may have been dropped since.
   [[nodiscard]] RenewedEntry& first() noexcept { return first_; }
   [[nodiscard]] const RenewedEntry& first() const noexcept { return first_; }
-  /// Calls `f` with each entry that is needed.
+  /// Calls `f` with each entry that has not been dropped.
   template <class F>
   void for_each(const F& f) {
     for (RenewedEntry* renewed_entry = &first_; renewed_entry != nullptr;
@@ -34,15 +36,16 @@ class JointEntries final : private RenewedEntry::Siblings {
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
-  /// Returns the duration last granted to the oldest needed entry, or to first() if none is needed.
+  /// Returns the most recent lease duration of the oldest entry that has not been dropped, or of
+  /// first() if all have been dropped.
   [[nodiscard]] std::chrono::milliseconds last_lease_length() const noexcept;
-  /// Returns whether only the first entry is needed.
-  [[nodiscard]] bool is_single() const noexcept;
+  /// Returns whether first() is the lease's only remaining entry.
+  [[nodiscard]] bool has_only_first_entry() const noexcept;
 
   RenewedEntry& add(Granted&& granted);
-  /// Renews the lease of every needed entry without shortening it, or turns the entries into
-  /// reservations, depending on `kind`. Returns false if the lock is lost. Throws Unavailable,
-  /// ServerError.
+  /// Renews the lease at every server that stores it, never shortening it. If `kind` is
+  /// `reservation`, keeps the lock reserved for `length` instead. Returns false if the lock is
+  /// lost. Throws Unavailable, ServerError.
   [[nodiscard]] bool renew(std::chrono::milliseconds length, RenewalKind kind);
 
   /// Removes the entries from their records. `was_held` says whether the lease was still valid when
@@ -57,16 +60,16 @@ class JointEntries final : private RenewedEntry::Siblings {
   bool reconcile_placement(Renewal& renewal,
                            const std::optional<VersionedMetadata>& versioned) override;
   std::string repair_placement_async(const Renewal& renewal) override;
-  [[nodiscard]] const RenewedEntry* first_needed() const noexcept override;
+  [[nodiscard]] const RenewedEntry* oldest_needed_entry() const noexcept override;
 
   bool renew_at(RenewedEntry& renewed_entry, std::chrono::milliseconds length, RenewalKind kind);
-  void repair_placement(RenewedEntry& renewed_entry, Server* missing_home,
+  void repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                         std::chrono::milliseconds length);
   void acquire_at(Server& other, RenewedEntry& existing);
   [[nodiscard]] bool is_live() const;
   [[nodiscard]] bool is_still_valid() const;
   [[nodiscard]] bool is_held_at(const Server& server);
-  void keep_only(RenewedEntry& renewed_entry);
+  void drop_entries_except(RenewedEntry& renewed_entry);
 
   KeyLease& lease_;
   RenewedEntry first_;

@@ -1,10 +1,10 @@
-// Migrates a lease to its key's new home server during a server list change (PROTOCOL.md, "Rules of
-// server list changes").
+// Migrates a lease to the server that stores its key after a server list change (PROTOCOL.md,
+// "Rules of server list changes").
 //
 // A lease usually has a single entry, to which renew() and release() delegate. After each renewal,
-// reconcile_placement() checks the server list. If the key has gained a second home server,
-// renewals count only once acquire_at() has added an entry there. When the change is complete,
-// keep_only() drops the old entry.
+// reconcile_placement() checks the server list. If the key is moving to a second server, renewals
+// take effect only once acquire_at() has added an entry there. When the change is complete,
+// drop_entries_except() drops the old entry.
 #include "joint_entries.hpp"
 
 #include <fmt/format.h>
@@ -38,11 +38,11 @@ Clock::time_point JointEntries::valid_until() const noexcept {
 }
 
 milliseconds JointEntries::last_lease_length() const noexcept {
-  const RenewedEntry* const needed = first_needed();
+  const RenewedEntry* const needed = oldest_needed_entry();
   return (needed != nullptr ? *needed : first_).own.lease.load();
 }
 
-bool JointEntries::is_single() const noexcept {
+bool JointEntries::has_only_first_entry() const noexcept {
   if (!first_.own.is_needed.load()) return false;
   for (const RenewedEntry* renewed_entry = first_.next(); renewed_entry != nullptr;
        renewed_entry = renewed_entry->next()) {
@@ -51,7 +51,7 @@ bool JointEntries::is_single() const noexcept {
   return true;
 }
 
-const RenewedEntry* JointEntries::first_needed() const noexcept {
+const RenewedEntry* JointEntries::oldest_needed_entry() const noexcept {
   const RenewedEntry* renewed_entry = &first_;
   while (renewed_entry != nullptr && !renewed_entry->own.is_needed.load())
     renewed_entry = renewed_entry->next();
@@ -78,21 +78,21 @@ bool JointEntries::is_held_at(const Server& server) {
 
 RenewedEntry& JointEntries::add(Granted&& granted) {
   const bool is_sufficient = granted.is_sufficient;
-  auto fresh =
+  auto new_entry =
       std::make_unique<RenewedEntry>(lease_, static_cast<Siblings&>(*this), std::move(granted));
-  RenewedEntry& added = *fresh;
+  RenewedEntry& added = *new_entry;
   {
     const MutexLock lock(mutex_);
     RenewedEntry* last = &first_;
     while (last->next() != nullptr) last = last->next();
-    last->append(std::move(fresh));
+    last->append(std::move(new_entry));
     if (first_.own.may_reclaim.load()) added.own.may_reclaim.store(true);
   }
-  if (is_sufficient) keep_only(added);
+  if (is_sufficient) drop_entries_except(added);
   return added;
 }
 
-void JointEntries::keep_only(RenewedEntry& renewed_entry) {
+void JointEntries::drop_entries_except(RenewedEntry& renewed_entry) {
   const MutexLock lock(mutex_);
   // A concurrent call has kept a different entry and dropped this one.
   if (!renewed_entry.own.is_needed.load()) return;
@@ -119,9 +119,10 @@ void JointEntries::stop_renewal() noexcept {
 
 namespace {
 
-/// Returns false if the entry was reclaimed at a new address and the server at the old address may
-/// still be running. The lease must not be renewed then, because the old server may only be
-/// partitioned from us, and would grant the lock to another client when the old lease expires.
+/// Returns false if the server's hostname now points to a new address, the lock was restored there,
+/// and the server at the old address may still be running. The lease must not be renewed then:
+/// other clients may still reach the old server, which would grant them the lock when the old lease
+/// expires.
 bool has_previous_server_stopped(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
   if (own.previous_incarnation != 0 &&
@@ -140,7 +141,7 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
   renewal.entry->own.mutex.assert_held();
   const RoutedLock& lock = renewal.entry->own.lock;
   Cluster& cluster = *lock->cluster;
-  renewal.missing_home = nullptr;
+  renewal.server_without_entry = nullptr;
   renewal.error.clear();
   if (!has_previous_server_stopped(renewal.entry->own)) {
     renewal.error = fmt::format(
@@ -150,19 +151,21 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     return false;
   }
   try {
-    // A reservation that is longer than the lease is not recorded in the server metadata, because
-    // every server list change would then have to wait that long.
-    const milliseconds recorded =
+    // Servers record the longest lease in use, and a server list change waits for that long. Cap
+    // the recorded time at the lease duration, so that a long reservation does not delay every
+    // change.
+    const milliseconds recorded_length =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
-    if (!cluster.allows_renewal(lock.server(), versioned, recorded, lock->key)) return false;
+    if (!cluster.allows_renewal(lock.server(), versioned, recorded_length, lock->key)) return false;
 
-    // The lease needs an entry at every home server, or another client could acquire the key there.
+    // The lease needs an entry at both the key's current server and the server that it is moving
+    // to. Otherwise another client could acquire the key at the server without an entry.
     const Placement placement =
         placement_of(cluster.membership_tracker(), *versioned->parsed, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {
-        renewal.missing_home = other;
+        renewal.server_without_entry = other;
       } else {
         renewal.error = fmt::format(
             "the lease on \"{}\" cannot be extended: the server list has changed, and the lock was "
@@ -171,27 +174,29 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
       }
       return false;
     }
-    if (placement.is_only_this_server()) keep_only(*renewal.entry);
+    if (placement.is_only_this_server()) drop_entries_except(*renewal.entry);
     return true;
   } catch (const Error& error) {
     renewal.error = error.what();
-    renewal.lists_differ = lock->is_list_mismatch(error);
+    renewal.is_server_list_mismatch = lock->is_list_mismatch(error);
     return false;
   }
 }
 
-/// Acquires the key at `missing_home`. If that is null, makes the entry's own server admit a lease
-/// of `length` instead.
-void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* missing_home,
+/// Fixes the condition that prevented a renewal by also acquiring the key at
+/// `server_without_entry`. If that is null, checks the entry's own server instead, and records
+/// there that leases of `length` are in use.
+void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                                     milliseconds length) {
-  if (missing_home != nullptr) return acquire_at(*missing_home, renewed_entry);
+  if (server_without_entry != nullptr) return acquire_at(*server_without_entry, renewed_entry);
   const RoutedLock& lock = renewed_entry.own.lock;
   (void)lock->cluster->admit(lock.server(), lock->key, lock.server().read(lock->key), length,
                              RestartGuard::off);
 }
 
-/// Adds an entry at the second home server `other`. The lease keeps its fencing token, so the new
-/// entry counts only if no other client can have held the lock in the meantime.
+/// Also acquires the key at `other`, the second server that stores it during a server list change.
+/// The lease keeps its fencing token, so the new entry is kept only if no other client can have
+/// held the lock in the meantime.
 void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
   if (is_held_at(other)) return;
   const RoutedLock& lock = existing.own.lock;
@@ -203,9 +208,9 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
 
-  // The new entry starts with the duration to which the lease has grown, because a lease expires
-  // with its shortest entry. It must not extend beyond the renewal limit either, or a hung holder
-  // would keep the key for longer than allowed.
+  // Give the new entry the lease's current duration rather than a short initial one, because the
+  // lease expires as soon as any of its entries does. Also cap it at the time when renewals must
+  // stop, or a hung holder would keep the key for longer than allowed.
   const auto latest_end = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
@@ -220,9 +225,9 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
                       lock->key.text(), other.name());
   }
 
-  // If the old entry has lapsed, its next renewal normally shows whether another client has held
-  // the key. That check fails once the server list change is complete, because other clients then
-  // no longer use the old server.
+  // If the entry at the old server has expired, another client may have held the key since.
+  // Renewing that entry would normally reveal this, but not once the server list change is complete
+  // (`is_sufficient`), because other clients then no longer write to the old server.
   const bool may_have_been_overtaken = second_grant->is_sufficient && existing.own.has_lapsed();
   if (!is_still_valid() || may_have_been_overtaken) return second_grant->remove_async();
 
@@ -245,7 +250,7 @@ class JointEntries::RepairTask final : public Scheduler::Task {
       : lease_(std::move(owner)),
         entries_(entries),
         entry_(*renewal.entry),
-        missing_home_(renewal.missing_home) {}
+        missing_home_(renewal.server_without_entry) {}
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     std::string failure;
     try {
@@ -273,8 +278,8 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
     bool is_scheduled = false;
     try {
       const auto now = Clock::now();
-      Server& server = renewal.missing_home != nullptr ? *renewal.missing_home
-                                                       : renewal.entry->own.lock.server();
+      Server& server = renewal.server_without_entry != nullptr ? *renewal.server_without_entry
+                                                               : renewal.entry->own.lock.server();
       const auto owner = lease_.shared_from_this();
       is_scheduled = server.acquire_scheduler().schedule(
           std::make_shared<RepairTask>(owner, *this, renewal), {now, now});
@@ -347,7 +352,7 @@ bool JointEntries::renew_at(RenewedEntry& renewed_entry, milliseconds length, Re
       failure = renewal.error;
       break;
     }
-    repair_placement(renewed_entry, renewal.missing_home, lease_.renewal_policy().length());
+    repair_placement(renewed_entry, renewal.server_without_entry, lease_.renewal_policy().length());
     if (!is_still_valid()) return false;
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());

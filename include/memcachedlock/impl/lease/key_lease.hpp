@@ -1,4 +1,9 @@
 // The lease of one key, held either at a single server or at a majority of three.
+//
+// The lease at each server is a *replica*, and its index (0 to 2) is its *rank*. A lease is
+// *unexposed* while no application code has seen it or its fencing token. A *provisional* lease is
+// an unexposed one that starts shorter than its `timeout` (see RenewalPolicy). The *watchdog* is a
+// background task that reports a loss.
 #pragma once
 
 #include <array>
@@ -23,7 +28,8 @@ namespace memcachedlock::detail {
 
 class SingleLease;
 
-/// The per-server leases that make up a KeyLease, indexed by rank. Missing replicas are null.
+/// The per-server leases that make up a KeyLease. An ordinary lock uses only the first element, and
+/// a majority lock up to three. An element is null if the key is not held at that server.
 using Replicas = std::array<std::shared_ptr<SingleLease>, max_replicas>;
 /// The release outcome of each replica, or nullopt for a replica that was not held.
 using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
@@ -71,8 +77,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] bool is_inherited() const noexcept { return generation_ != process_generation(); }
   /// Returns the expiry of the lease according to the responses received so far.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
-  /// Returns the time until which the key counts as held. This is valid_until(), or later for a
-  /// provisional lease, which can be resumed after it has lapsed.
+  /// Returns the time until which the key counts as held. This is normally valid_until(). It is
+  /// later for the short initial lease of with_zlock() (a provisional lease), which can still be
+  /// renewed after it has expired unless another client has taken the key.
   [[nodiscard]] Clock::time_point held_until() const;
   /// Returns the time at which the lease is declared lost. This is shortly before it expires, so
   /// that the holder can stop its work before another client acquires the lock.
@@ -102,28 +109,28 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Schedules the loss to be announced 10 s after the lease expires, unless a release reports it
   /// first. This covers leases without a watchdog, since starting one for every lease would slow
   /// down each acquire. Throws like start_watchdog().
-  void watch_overrun();
+  void schedule_overrun_report();
   /// Returns whether the lease was lost. The result remains valid after the release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.has_fired(); }
 
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
   /// Returns the duration for which the lease was last granted or renewed. This can be less than
-  /// the full length while the lease grows, before a grant is confirmed, and near the end of
-  /// `max_hold`.
+  /// the full duration while a short initial lease is still growing, before a waiter has
+  /// acknowledged that it got the lock, and near the end of `max_hold`.
   [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
   /// Returns the duration that a renewal would request now.
   [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
     return renewal_policy_.next_length(last_lease_length());
   }
-  /// Returns whether a provisional lease has ended although a full-length lease would still be
-  /// valid. Also returns true once a nested acquire has yielded an unexposed lease, no matter how
-  /// long that acquire then waits.
+  /// Returns whether a lease that no application code has seen ended early, for one of two reasons.
+  /// Either its short initial duration ran out while a full-length lease would still be valid, or a
+  /// nested acquire gave the lease up in order to wait.
   [[nodiscard]] bool has_ended_unexposed() const;
 
-  /// Starts renewing the lease in the background. A lease that needs no renewals is only confirmed.
-  /// Throws std::system_error if a thread can't be started, which cannot happen shortly after
-  /// prepare_renewal().
+  /// Starts renewing the lease in the background. If the lease needs no renewals, this only
+  /// acknowledges to memcached that the waiter got the lock. Throws std::system_error if a thread
+  /// can't be started, which cannot happen shortly after prepare_renewal().
   virtual void start_renewal() = 0;
   /// Like start_renewal(), but if no thread can be started, the lease expires early and is reported
   /// as lost.
@@ -140,9 +147,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void set_at_least_end(Clock::time_point end) noexcept { at_least_end_.store(end); }
   void waive_at_least() noexcept final { set_at_least_end({}); }
 
-  /// Returns the replicas that an extension must renew.
+  /// Returns the per-server leases that an extension must renew.
   [[nodiscard]] virtual Replicas begin_extension(ExtendReason reason) = 0;
-  /// Returns the replicas that a release must free. Follow it with end_release().
+  /// Returns the per-server leases that a release must free. Call end_release() afterward.
   [[nodiscard]] virtual Replicas begin_release() noexcept = 0;
   /// Returns the outcome of the release for the whole key.
   [[nodiscard]] virtual Release end_release(const ReplicaOutcomes& outcomes) noexcept = 0;
@@ -152,7 +159,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Like remove_now(), but leaves all requests to background threads.
   virtual void remove_async() noexcept = 0;
 
-  /// Returns the fencing token to report in events, or {0, 0} if the lease has several.
+  /// Returns the fencing token to report to the observer, or {0, 0} for a majority lock, which has
+  /// a separate token at each server.
   [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
   /// Notifies the observer of an event at the server of `event_lock`.
   void notify(const RoutedLock& event_lock, Event event) const noexcept;
@@ -165,9 +173,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// State for diagnosing a thread that waits for a lock which it holds itself
   /// (acquire/self_wait.hpp).
   struct SelfWait {
-    /// Cleared when the lock object is moved, because another thread may then release it.
+    /// Whether the acquiring thread is still assumed to be the one that will release the lock.
+    /// Cleared when the lock object is moved, because it may then belong to another thread.
     std::atomic<bool> is_possible{true};
-    /// The text for loss_advice(). Set during such a wait, and kept if the wait outlasts the lease.
+    /// The text for loss_advice(). Set while the thread waits for a lock that it already holds, and
+    /// kept if the lease expires during that wait.
     std::atomic<const char*> advice{nullptr};
   } self_wait;
 
@@ -182,9 +192,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void start_watchdog();
   void stop_watchdog() noexcept;
   /// Returns the time of the watchdog's first check.
-  [[nodiscard]] virtual Clock::time_point first_check() const { return loss_deadline(); }
-  /// Restarts the watchdog after a reservation, so that tokens returned earlier by lost() still
-  /// work.
+  [[nodiscard]] virtual Clock::time_point next_watchdog_check() const { return loss_deadline(); }
+  /// Restarts the watchdog when a reserved lock is held again, so that stop tokens returned earlier
+  /// by lost() still report a loss.
   void resume_watchdog();
   void notify_released(Release outcome) const noexcept;
 
@@ -211,8 +221,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   std::atomic<Clock::time_point> at_least_end_;
   LossSignal loss_;
   std::atomic<bool> is_loss_reported_{false};
-  enum class Watched { no, for_overrun, closely };
-  std::atomic<Watched> watched_{Watched::no};
+  enum class WatchdogMode { no, for_overrun, closely };
+  std::atomic<WatchdogMode> watchdog_mode_{WatchdogMode::no};
   Watchdog watchdog_{*this};
 };
 

@@ -1,11 +1,11 @@
 // Reports the loss of a lease to its holder in two steps. A thread that finds the lease expired or
 // its entry missing calls mark_lost(), which only changes the state and is therefore safe under any
-// mutex. Later, announce_loss() runs the application's callbacks. The watchdog performs both steps
-// for a holder that is busy with its work.
+// mutex. Later, announce_loss() runs the application's callbacks. A background task, the watchdog,
+// performs both steps for a holder that is busy with its work.
 //
-// The provisional lease of with_zlock() survives a stall, because held_until() uses its full
-// `timeout`. The next renewal or the release shows whether another client has removed the entry in
-// the meantime.
+// The short initial lease of with_zlock() (a provisional lease) is not lost merely because it
+// expires during a stall: held_until() uses the full `timeout`. The next renewal or the release
+// shows whether another client has taken the key in the meantime.
 #include "key_lease.hpp"
 
 #include <algorithm>
@@ -24,8 +24,8 @@ namespace {
 
 constexpr const char* max_hold_text =
     "it was held for the maximum time that LockOptions::max_hold allows";
-// A service uses a short `timeout` to overtake slow writers, so this text does not advise a longer
-// one.
+// This text deliberately does not advise a longer `timeout`, because applications choose a short
+// one so that other writers can overtake a slow call.
 constexpr const char* fail_open_overrun_text =
     "a ZLock's timeout lets other writers overtake a slow call, and the store detects any "
     "conflicts; find out why this call was slow";
@@ -38,9 +38,9 @@ KeyLease::KeyLease(RoutedLock lock)
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
-  // Read resumable_until() first. Another thread of the owner may extend the lease and then expose
-  // it, and the opposite order could combine the old expiry with a lease that is no longer
-  // resumable.
+  // Read resumable_until() before valid_until(). Another thread may extend the lease and then call
+  // expose(), which resets resumable_until(). In the opposite order, this thread could read the old
+  // expiry and the reset value, and wrongly conclude that the lease has expired.
   const auto resumable = renewal_policy_.resumable_until();
   return std::max(resumable, valid_until());
 }
@@ -168,7 +168,7 @@ void KeyLease::try_to_start_renewal() noexcept {
 }
 
 void KeyLease::restart_max_hold() noexcept {
-  renewal_policy_.restart_limit();
+  renewal_policy_.restart_renewal_limit();
   // Renewal may have stopped at the previous limit.
   if (renewal_policy_.needs_renewals()) try_to_start_renewal();
 }
@@ -190,28 +190,28 @@ void KeyLease::notify_released(Release outcome) const noexcept {
 
 void KeyLease::start_watchdog() {
   if (state() != State::held || is_inherited()) return;
-  if (watched_.exchange(Watched::closely) == Watched::closely) return;
+  if (watchdog_mode_.exchange(WatchdogMode::closely) == WatchdogMode::closely) return;
 
   try {
     Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
-                                        Scheduler::Times::at(first_check()));
+                                        Scheduler::Times::at(next_watchdog_check()));
   } catch (const std::exception&) {
-    watched_.store(Watched::no);
+    watchdog_mode_.store(WatchdogMode::no);
     throw;
   }
 }
 
-void KeyLease::watch_overrun() {
+void KeyLease::schedule_overrun_report() {
   constexpr std::chrono::seconds grace_period{10};
-  if (auto unwatched = Watched::no;
-      !watched_.compare_exchange_strong(unwatched, Watched::for_overrun))
+  if (auto unwatched = WatchdogMode::no;
+      !watchdog_mode_.compare_exchange_strong(unwatched, WatchdogMode::for_overrun))
     return;
   Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
                                       Scheduler::Times::at(valid_until() + grace_period));
 }
 
 void KeyLease::stop_watchdog() noexcept {
-  if (is_inherited() || watched_.exchange(Watched::no) == Watched::no) return;
+  if (is_inherited() || watchdog_mode_.exchange(WatchdogMode::no) == WatchdogMode::no) return;
   Scheduler::for_callbacks().cancel({shared_from_this(), &watchdog_});
 }
 

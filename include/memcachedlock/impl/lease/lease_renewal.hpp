@@ -1,4 +1,8 @@
-// The requests that renew a holder's lease, or turn it into a reservation for its owner.
+// The requests that renew a holder's lease, or turn it into a reservation, which keeps the lock for
+// its owner while no thread holds it.
+//
+// A lock's memcached item contains a *record*, with one *entry* per holder or waiter. A client
+// changes the record either by appending a *log operation* or by rewriting it with `cas`.
 #pragma once
 
 #include <chrono>
@@ -31,7 +35,8 @@ class LeaseRenewal {
     again,
     /// memcached has stored the new lease.
     applied,
-    /// The server was restarted or flushed. Run a LockReclaim, and then send next() again.
+    /// The server was restarted or flushed. Restore the lock with LockReclaim, and then send next()
+    /// again.
     missing,
     /// The lock has been lost.
     lost
@@ -43,7 +48,9 @@ class LeaseRenewal {
   bool begin(const RenewalPolicy& policy);
   /// If the entry was written but its item expires before the new lease does, returns the time
   /// until which the lease is valid anyway. Otherwise returns a default time point.
-  [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
+  [[nodiscard]] Clock::time_point partial_renewal_end() const noexcept {
+    return partial_renewal_end_;
+  }
 
   [[nodiscard]] HeldEntry& entry() const noexcept { return *held_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_; }
@@ -53,9 +60,11 @@ class LeaseRenewal {
   /// writers. `record` rewrites the whole item with `cas`, which also sets the item's expiry.
   enum class WriteMethod { any, log_op, record };
 
-  /// `end` is the END that was written.
+  /// Checks whether the response shows the renewal. `end` is the expiry time that was written to
+  /// the entry.
   [[nodiscard]] Verdict evaluate_write(std::int64_t end);
-  /// Returns whether the entry needs a higher LEASE_MS, which only a rewrite of the record can set.
+  /// Returns whether this renewal is longer than the lease duration stored in the entry. Only a
+  /// rewrite of the whole record can raise the stored duration.
   [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
   [[nodiscard]] WriteMethod method_after_failure(const Entry& entry);
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
@@ -68,15 +77,16 @@ class LeaseRenewal {
   int failed_rewrites_ = 0;
   // Whether the last request rewrote the record.
   bool is_rewrite_ = false;
-  // Whether the last response showed the write.
-  bool has_landed_ = false;
+  // Whether the last response showed that memcached had applied the renewal.
+  bool was_write_visible_ = false;
   // The record that the last rewrite sent.
   Record sent_;
-  // The COUNT that the last request wrote to the entry, or 0 if that request was only a read.
-  std::uint64_t count_ = 0;
+  // The value that the last request wrote to the entry's renewal counter (Entry::count), or 0 if
+  // that request was only a read.
+  std::uint64_t written_count_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
   std::optional<Clock::time_point> began_;
-  Clock::time_point partial_end_{};
+  Clock::time_point partial_renewal_end_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -15,16 +15,16 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-/// Rewrites the record if the holder is its only entry or the item's expiry is unknown, and appends
-/// a log operation otherwise. If the log needs compaction, the item expires soon, or an append
-/// would leave the entry unbounded, it tries a rewrite first and falls back to an append on a
-/// conflict.
+/// Returns the next request. It rewrites the whole record if the holder is its only entry or the
+/// item's expiry is unknown, and otherwise appends a log operation. It tries a rewrite first, and
+/// appends only after a conflict, if the log needs compaction, if the item expires soon, or if an
+/// append would leave the entry unbounded (valid for longer than its stored lease duration).
 Server::Write LeaseRenewal::next() {
   HeldEntry& held = *held_;
   held.mutex.assert_held();
-  // Waiters time the lease from the moment they see COUNT increase. If an unacknowledged write may
-  // have increased it already, read first, so that the earlier increase is not mistaken for this
-  // one.
+  // Waiters restart their timer for this lease when they see the entry's renewal counter increase.
+  // An earlier write that got no response may already have increased it, so read the counter first.
+  // Otherwise that increase could be mistaken for the result of this renewal.
   if (held.unacked_writes > 0 && !began_) return {.key = &held.lock->key};
   assert(held.record.includes(held.acquisition_id));
   const Entry& entry = *held.record.find(held.acquisition_id);
@@ -39,7 +39,7 @@ Server::Write LeaseRenewal::next() {
   const bool needs_rewrite =
       method_ == WriteMethod::record || held.is_alone() || held.record.expiry == 0;
   is_rewrite_ = needs_rewrite || (method_ == WriteMethod::any && wants_rewrite && may_cas);
-  count_ = entry.count + 1;
+  written_count_ = entry.count + 1;
   ++held.unacked_writes;
   return is_rewrite_ ? rewrite_request() : append_request(entry);
 }
@@ -51,9 +51,10 @@ bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
 LeaseRenewal::WriteMethod LeaseRenewal::method_after_failure(const Entry& entry) {
   // If an append was not sufficient, a second append would not be either.
   if (method_ == WriteMethod::record || !is_rewrite_) return WriteMethod::record;
-  // The first rewrite fails whenever a waiter has joined since our last read, so a growing lease
-  // tries a second one. An append would leave the entry unbounded, and waiters could then not
-  // remove a crashed holder before its END (PROTOCOL.md, "Rules of growing leases").
+  // The first rewrite fails whenever a waiter has joined since our last read, so try a second one
+  // if the lease duration is increasing. An append cannot raise the duration stored in the entry,
+  // so waiters could not use that duration to detect a crashed holder, and would have to wait for
+  // the entry's expiry time (PROTOCOL.md, "Rules of growing leases").
   return exceeds_recorded_lease(entry) && ++failed_rewrites_ < 2 ? WriteMethod::any
                                                                  : WriteMethod::log_op;
 }
@@ -90,7 +91,7 @@ Server::Write LeaseRenewal::rewrite_request() {
   Entry& next = *sent_.find(held.acquisition_id);
   if (!is_reservation_) next.lease = std::max(next.lease, lease_);
   next.has_bounded_flag = lease_ <= next.lease;
-  next.count = count_;
+  next.count = written_count_;
   next.confirmed = true;
   const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - held.since);
   const milliseconds since = held.lock.server().clock().wall_clock_now() - held_for;
@@ -104,7 +105,7 @@ Server::Write LeaseRenewal::rewrite_request() {
 LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& held = *held_;
   held.mutex.assert_held();
-  const bool has_written = count_ != 0;
+  const bool has_written = written_count_ != 0;
   assert(!has_written || held.unacked_writes > 0);
   if (has_written && !found.was_resent) --held.unacked_writes;
   if (!began_) began_ = sent_at;
@@ -122,30 +123,32 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   return has_written ? evaluate_write(end) : Verdict::again;
 }
 
-/// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to a renewal.
+/// A renewal takes effect only if the record that was read back shows it, and the memcached item
+/// lives at least as long as the new lease (PROTOCOL.md, "Rules of leases").
 LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   HeldEntry& held = *held_;
   held.mutex.assert_held();
   const Entry& entry = *held.record.find(held.acquisition_id);
   const std::int64_t expiry = held.record.expiry;
-  const bool has_landed = entry.count >= count_ && entry.reserved == is_reservation_ &&
+  const bool has_landed = entry.count >= written_count_ && entry.reserved == is_reservation_ &&
                           entry.end >= end && entry.allows(lease_);
   const bool item_lasts = held.record.outlasts(entry, is_rewrite_);
-  const bool is_newly_landed = has_landed && !has_landed_;
-  has_landed_ = has_landed;
+  const bool is_write_newly_visible = has_landed && !was_write_visible_;
+  was_write_visible_ = has_landed;
 
-  // A delayed log operation may have increased COUNT instead of this write, and waiters may have
-  // seen the entry as bounded by the shorter lease. In that case two consecutive responses must
-  // show the write (PROTOCOL.md, "Rules of watched leases").
-  const bool is_in_doubt = held.unacked_writes > 0 && entry.lease < lease_;
-  if (is_newly_landed && is_in_doubt) return Verdict::again;
+  // The renewal counter may have been increased by an earlier, delayed write rather than by this
+  // one. Waiters that saw that write would expire the entry after its shorter stored duration. If
+  // that is possible, trust the renewal only once two consecutive responses show it (PROTOCOL.md,
+  // "Rules of watched leases").
+  const bool may_be_earlier_write = held.unacked_writes > 0 && entry.lease < lease_;
+  if (is_write_newly_visible && may_be_earlier_write) return Verdict::again;
   if (has_landed && item_lasts) return Verdict::applied;
 
   method_ = method_after_failure(entry);
-  partial_end_ = {};
+  partial_renewal_end_ = {};
   if (has_landed && expiry != 0) {
     const milliseconds item_ttl = held.lock.server().clock().time_left(expiry);
-    partial_end_ = std::min<Clock::time_point>(
+    partial_renewal_end_ = std::min<Clock::time_point>(
         *began_ + lease_, Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
   }
   return Verdict::again;
@@ -153,11 +156,13 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
 
 bool LeaseRenewal::begin(const RenewalPolicy& policy) {
   held_->mutex.assert_held();
-  assert(began_ && has_landed_ && held_->record.holds(held_->acquisition_id));
+  assert(began_ && was_write_visible_ && held_->record.holds(held_->acquisition_id));
   const auto end = *began_ + lease_;
 
-  // Even a late response proves that no other client has held the key. That is sufficient for a
-  // reservation, and for a provisional lease, which the next renewal resumes.
+  // A response that arrives after the new lease has expired normally means that the lock is lost.
+  // However, it still proves that no other client has held the key. That is enough for a
+  // reservation, and for a provisional lease (one that no application code relies on), which is
+  // simply renewed again.
   const bool is_late = Clock::now() >= std::max(end, policy.resumable_until());
   if (is_late && !is_reservation_) return false;
 

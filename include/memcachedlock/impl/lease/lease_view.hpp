@@ -23,7 +23,7 @@ class LeaseView {
   LeaseView(const LeaseView&) = delete;
   LeaseView& operator=(const LeaseView&) = delete;
 
-  /// Returns the lock of the first key. All keys have the same prefix and scope.
+  /// Returns the configuration of the first key's lock. All keys have the same prefix and scope.
   [[nodiscard]] virtual const LockSpec& spec() const noexcept = 0;
   [[nodiscard]] virtual bool is_held() const = 0;
   [[nodiscard]] virtual std::chrono::milliseconds remaining() const = 0;

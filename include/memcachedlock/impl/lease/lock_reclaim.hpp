@@ -1,6 +1,6 @@
-// Restores the entries of lock holders after their server was restarted or flushed. This is
-// grace-period reclaim: new grants are delayed for the restart pause, during which the previous
-// holders reclaim their locks (PROTOCOL.md, "Lock reclaim").
+// Restores ("reclaims") held locks after their server was restarted or flushed. This is
+// grace-period reclaim: for a short time, called the restart pause, only earlier holders may lock,
+// and they write their entries to memcached again (PROTOCOL.md, "Lock reclaim").
 #pragma once
 
 #include <chrono>
@@ -14,20 +14,20 @@
 
 namespace memcachedlock::detail {
 
-/// Reclaims one entry, keeping its fencing token and the remainder of its lease. The reclaim counts
-/// only if the server has granted no lock since the restart or flush, and only if the response that
-/// proves this arrives before the lease expires.
+/// Restores one holder's lock after a restart or flush, keeping its fencing token and the remainder
+/// of its lease. This succeeds only if the server has granted no lock since the restart or flush,
+/// and only if the response that proves this arrives before the lease expires.
 ///
 /// The caller must hold the entry's mutex while using this object.
 class LockReclaim {
  public:
-  /// The maximum number of entries per request. One place is left for reading the `^granted`
-  /// marker.
+  /// The maximum number of entries per request. Each request also reads one more item (`^granted`),
+  /// which shows whether the server has granted any lock since the restart or flush.
   static constexpr std::size_t max_batch_size = Server::max_locks - 1;
 
   explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
 
-  /// Reclaims up to `max_batch_size` entries at one server, usually in two round trips. Throws
+  /// Restores up to `max_batch_size` locks at one server, usually in two round trips. Throws
   /// Unavailable, ServerError.
   static void run(std::span<LockReclaim> reclaims, std::chrono::milliseconds limit);
 
@@ -39,32 +39,33 @@ class LockReclaim {
   [[nodiscard]] Outcome outcome() const noexcept { return outcome_; }
 
  private:
-  enum class Step { read, add, displace, join, prolong, write_token };
+  enum class Step { read, add, replace_record, join, extend_item_expiry, write_token };
 
   [[nodiscard]] Server::Write next();
   void handle_response(const Snapshot& found, bool is_late);
   void handle_own_entry(Record record, const Snapshot& found, bool is_late);
   /// Chooses how to write the entry, given the state of the item in `found`.
-  void choose_step(const std::optional<Record>& record, const Snapshot& found);
-  void wait_for_newcomer();
+  void choose_write_step(const std::optional<Record>& record, const Snapshot& found);
+  void back_off_for_blocking_entry();
   void complete_reclaim();
   [[nodiscard]] Entry entry_to_write() const;
   [[nodiscard]] std::chrono::milliseconds time_left() const;
 
   HeldEntry* own_;
   Step step_ = Step::read;
-  // The cache generation seen in the last response.
+  // Identifies the server's most recent restart or flush, as of the last response.
   CacheGeneration cache_generation_;
-  // The backoff before the next request. Nonzero once a new client's entry has been in the way.
+  // The delay before the next request. Nonzero once another client's entry has blocked the lock
+  // from being restored.
   std::chrono::milliseconds backoff_{0};
-  Cas displaced_cas_;
+  Cas replaced_record_cas_;
   Record sent_;
   Outcome outcome_ = Outcome::unknown;
 };
 
-/// Like HeldEntry::release(), for a lease that is still valid. If the server was restarted or
-/// flushed and the lock has not been reclaimed yet, reclaims it first, because only that shows
-/// whether the holder had the lock until now.
+/// Like HeldEntry::release(), for a lease that is still valid. If the server has lost the lock in a
+/// restart or flush, restores the lock before releasing it, because only a successful restore
+/// proves that no other client has held it in the meantime.
 Release release_after_reclaim(HeldEntry& own) MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

@@ -19,17 +19,20 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// Returns the server metadata if locks may have been granted under it, and null otherwise.
+/// Returns the server's metadata if clients may already have used it to acquire locks. Returns null
+/// if it is missing or unconfirmed, or is only the placeholder that is written when the server's
+/// hostname points to a new address.
 const ServerMetadata* metadata_in_use(const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in(found);
   return metadata != nullptr && metadata->confirmed && !is_moved_marker(*metadata) ? metadata
                                                                                    : nullptr;
 }
 
-/// Returns whether all entries before `end` were reclaimed rather than newly acquired, which their
-/// fencing tokens from an earlier epoch show. Replicas always pass, because a new replica does not
-/// count toward a majority until the restart guard opens.
-bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
+/// Returns whether all entries before `end` were restored by earlier holders rather than newly
+/// acquired. A restored entry is recognized by a fencing token from before the restart or flush.
+/// Entries of majority locks are always accepted, because a new one does not count toward a quorum
+/// until all earlier leases have expired.
+bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in_use(found);
   return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& entry) {
            return entry.needs_majority() ||
@@ -37,10 +40,11 @@ bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found
          });
 }
 
-/// Returns whether all entries that block `own` were granted before it. If so, their locks had
-/// already been broken when `own` was granted, and their holders have not noticed yet. Holders of
-/// the same semaphore never count as outdated, because their fencing tokens are not ordered.
-bool are_outdated(const Record& record, const HeldEntry& own) {
+/// Returns whether all entries in the record were granted before `own` and conflict with it. `own`
+/// could only be granted because those locks had been broken, so their holders have restored them
+/// without knowing that. This does not apply to holders of the same semaphore, because they can
+/// hold it together with `own`.
+bool are_from_broken_locks(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& entry) {
     return entry.fence && entry.fence < own.fence &&
@@ -65,8 +69,8 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
     }
     if (pending.empty()) return;
     std::this_thread::sleep_for(std::ranges::min(pending, {}, &LockReclaim::backoff_)->backoff_);
-    // Read the `^granted` marker after writing the entries. A new client writes the marker before
-    // it holds a lock, so no grant that precedes our writes can go unnoticed.
+    // Read the `^granted` item after writing the entries. A new client creates that item before it
+    // holds any lock, so if the item is absent, no lock was granted before our writes.
     requests.push_back({.key = &marker});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     const bool is_late = has_granted(found.back());
@@ -87,12 +91,13 @@ Entry LockReclaim::entry_to_write() const {
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().clock().end_of(time_left());
   entry.has_bounded_flag = entry.is_bounded();
-  // Raise COUNT above any value that unacknowledged writes may have reached. Each of them may have
-  // been sent twice.
+  // Raise the entry's renewal counter above any value that earlier writes without a response may
+  // have set. Each of those writes may have been sent twice.
   entry.count += 1 + 2 * own.unacked_writes;
   entry.confirmed = true;
-  // A named owner's fencing token is written only after the reclaim has succeeded. Otherwise
-  // another member could adopt the token from an entry that turns out to be too late.
+  // If the lock has a named owner, write the fencing token only after the lock has been restored.
+  // Otherwise another process with the same owner name could adopt the token from an entry that
+  // turns out to have been written too late.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
   return entry;
 }
@@ -104,11 +109,11 @@ Server::Write LockReclaim::next() {
   const milliseconds remaining = time_left();
   switch (step_) {
     case Step::add:
-    case Step::displace:
+    case Step::replace_record:
       sent_ = Record();
       sent_.entries = {entry_to_write()};
       write.command = step_ == Step::add ? Server::Command::add : Server::Command::cas;
-      write.cas = displaced_cas_;
+      write.cas = replaced_record_cas_;
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, remaining,
                         own.lock->capacity == exclusive ? remaining : max_lifetime(remaining)};
@@ -121,7 +126,7 @@ Server::Write LockReclaim::next() {
       own.is_reclaiming.store(true);
       own.was_sent_again = true;
       break;
-    case Step::prolong:
+    case Step::extend_item_expiry:
       sent_ = own.record;
       write.command = Server::Command::cas;
       write.record = &sent_;
@@ -147,49 +152,53 @@ void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   if (record && record->includes(own.acquisition_id))
     return handle_own_entry(*std::move(record), found, is_late);
 
-  // If the entry is missing although the server was not restarted or flushed, an operator has
-  // broken the lock. After a grant in this cache generation, or after the lease has expired, the
-  // key may have had another holder. The lock is lost in each case (PROTOCOL.md, "Rules of
+  // The entry is missing. If the server was not restarted or flushed, an operator has broken the
+  // lock. If the server has granted any lock since the restart or flush, or the lease has expired,
+  // the key may have had another holder. In each case the lock is lost (PROTOCOL.md, "Rules of
   // restarts").
-  const bool is_forbidden = !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
-  if (is_forbidden || is_late || time_left().count() == 0) {
+  const bool is_reclaim_forbidden =
+      !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
+  if (is_reclaim_forbidden || is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
   }
-  choose_step(record, found);
+  choose_write_step(record, found);
 }
 
-void LockReclaim::choose_step(const std::optional<Record>& record, const Snapshot& found) {
+void LockReclaim::choose_write_step(const std::optional<Record>& record, const Snapshot& found) {
   if (!found.lock) {
     step_ = Step::add;
     return;
   }
-  if (!record) return wait_for_newcomer();
+  if (!record) return back_off_for_blocking_entry();
 
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   const Entry& entry = *own.record.find(own.acquisition_id);
-  const bool is_member = entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
-  if (is_member && !record->entries.front().fence) {
-    // Poll until the owner's first member has written its fencing token.
+  const bool is_held_by_same_owner =
+      entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
+  if (is_held_by_same_owner && !record->entries.front().fence) {
+    // Another holder with the same owner name is restoring the lock. Poll until it has written the
+    // fencing token.
     step_ = Step::read;
     return;
   }
-  if (!are_reclaimed(*record, record->entries.data() + record->entries.size(), found))
-    return wait_for_newcomer();
+  if (!are_entries_reclaimed(*record, record->entries.data() + record->entries.size(), found))
+    return back_off_for_blocking_entry();
 
-  // All other entries were reclaimed too. Join them if there is room, and otherwise replace them if
-  // their locks had been broken.
-  const bool has_room = is_member || record->has_room_for(entry.capacity);
-  step_ = has_room ? Step::join : Step::displace;
-  displaced_cas_ = found.lock->cas;
-  if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
+  // All other entries were also restored by earlier holders. Join them if the lock has room for
+  // another holder. Otherwise replace them, but only if their locks had been broken before the
+  // restart.
+  const bool has_room = is_held_by_same_owner || record->has_room_for(entry.capacity);
+  step_ = has_room ? Step::join : Step::replace_record;
+  replaced_record_cas_ = found.lock->cas;
+  if (!has_room && !are_from_broken_locks(*record, own)) back_off_for_blocking_entry();
 }
 
 /// Backs off and reads the record again, because the blocking entry is probably temporary: an
 /// acquire learns of a flush only after writing its entry, and then removes it at once. The lock is
 /// lost if the entry stays for about 60 ms.
-void LockReclaim::wait_for_newcomer() {
+void LockReclaim::back_off_for_blocking_entry() {
   constexpr milliseconds max_backoff{32};
   step_ = Step::read;
   backoff_ = std::max(2 * backoff_, milliseconds(1));
@@ -203,17 +212,19 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& found, bool is
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_reclaiming.load()) {
-    // Either the server never lost the entry, or the reclaim has just written the fencing token.
+    // No restore is in progress: either the server never lost the entry, or the last step of the
+    // restore has just written the fencing token.
     own.cache_generation = cache_generation_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
-    // Another client may have held the lock: the server has already granted one, or the lease has
-    // expired and the restart guard may have opened.
+    // Another client may have held the lock. Either the server has granted a lock since the restart
+    // or flush, or our lease has expired, after which new clients no longer wait for it.
     outcome_ = Outcome::lost;
-  } else if (!own.record.holds(own.acquisition_id) || !are_reclaimed(own.record, entry, found)) {
-    wait_for_newcomer();
+  } else if (!own.record.holds(own.acquisition_id) ||
+             !are_entries_reclaimed(own.record, entry, found)) {
+    back_off_for_blocking_entry();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
-    step_ = Step::prolong;
+    step_ = Step::extend_item_expiry;
   } else {
     complete_reclaim();
   }
@@ -254,7 +265,7 @@ Release release_after_reclaim(HeldEntry& own) {
   // No entry was written to the server, so there is nothing to remove.
   if (!own.is_reclaiming.load()) return Release::lost;
 
-  // The entry was sent to the server again, but the reclaim did not succeed.
+  // The entry was written again after a restart or flush, but the lock could not be restored.
   if (entry.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
   (void)own.release();
   return Release::lost;

@@ -6,7 +6,8 @@
 
 namespace memcachedlock::detail {
 
-/// Call run(), or call step() until every batch has been sent, and then call finish().
+/// Releases a set of leases, with one batch of requests per server. Call run(), or call step()
+/// until every batch has been sent, and then call finish().
 class ReleaseOperation final : public ServerBatches<ReleaseCall> {
  public:
   /// May throw std::bad_alloc if there are several keys, in which case nothing is released.

@@ -38,11 +38,12 @@ Release ReleaseOperation::finish() noexcept {
                             std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
                                                    lease.spec().quorum_size());
     for (const ReleaseCall& call : replicas) {
-      // A quorum is enough to keep the key for `at_least`, so do not retry at an unresponsive
-      // server.
+      // If a majority of servers has handled the release, they keep the key locked for the minimum
+      // lock time (`at_least`), so there is no need to retry at an unresponsive server.
       if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
     }
-    // If an observer forked during the release, the child only reports the outcome so far.
+    // If an observer callback called fork() during the release, the child process must not modify
+    // its parent's lease, so it only returns the outcome known so far.
     const bool is_inherited = lease.is_inherited();
     outcome = worst(outcome, is_inherited ? outcomes.front().value_or(Release::lost)
                                           : lease.end_release(outcomes));
@@ -59,9 +60,9 @@ void ReleaseOperation::abandon() noexcept {
 
 Release release(KeyLeases leases, ReleaseOptions options) noexcept {
   try {
-    ReleaseOperation releasing(leases, options);
-    releasing.run();
-    return releasing.finish();
+    ReleaseOperation operation(leases, options);
+    operation.run();
+    return operation.finish();
   } catch (const std::bad_alloc&) {
     assert(leases.size() > 1);
     const auto half = leases.size() / 2;

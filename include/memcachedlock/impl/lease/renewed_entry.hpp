@@ -1,4 +1,5 @@
-// Renews a holder's entry at one server, either in the background or on behalf of a caller.
+// Renews a holder's entry in a lock's memcached item at one server, either in the background or on
+// behalf of a caller.
 #pragma once
 
 #include <atomic>
@@ -33,14 +34,16 @@ struct Renewal {
   LeaseRenewal requests;
   /// Empty if every attempt conflicted with another writer.
   std::optional<RenewalOutcome> outcome = {};
-  /// For `misplaced`: the server at which the key must also be held.
-  Server* missing_home = nullptr;
+  /// If the outcome is `misplaced`, the additional server at which the key must be acquired because
+  /// the server list is changing.
+  Server* server_without_entry = nullptr;
   /// For `misplaced`: the reason why the lease can't be renewed.
   std::string error = {};
   /// Whether `error` came from a ServersDiffer exception.
-  bool lists_differ = false;
-  /// If there is no outcome: the time until which the new lease is valid anyway.
-  Clock::time_point partial_end = {};
+  bool is_server_list_mismatch = false;
+  /// If the entry was written but its memcached item expires before the new lease would, the time
+  /// until which the lease is valid anyway. Used only if `outcome` is empty.
+  Clock::time_point partial_renewal_end = {};
 
   /// Returns the error text for a renewal without an outcome.
   [[nodiscard]] std::string conflict_message() const;
@@ -64,11 +67,11 @@ class RenewedEntry final : public Scheduler::Task {
     /// metadata of the renewal's server. Drops the entries at servers that are no longer required.
     virtual bool reconcile_placement(Renewal& renewal,
                                      const std::optional<VersionedMetadata>& versioned) = 0;
-    /// Starts a background repair, so that a misplaced renewal can succeed the next time. Returns
-    /// the error of the previous repair, if any.
+    /// Starts a background task that fixes what made the renewal `misplaced`, usually by acquiring
+    /// the key at a second server. Returns the error of the previous such task, if any.
     virtual std::string repair_placement_async(const Renewal& renewal) = 0;
-    /// Returns the oldest entry that is still needed, or null if there is none.
-    [[nodiscard]] virtual const RenewedEntry* first_needed() const noexcept = 0;
+    /// Returns the oldest entry that has not been dropped, or null if there is none.
+    [[nodiscard]] virtual const RenewedEntry* oldest_needed_entry() const noexcept = 0;
 
    protected:
     ~Siblings() = default;
@@ -83,7 +86,8 @@ class RenewedEntry final : public Scheduler::Task {
   void start();
   void stop() noexcept;
 
-  /// Returns the next entry of the lease, needed or not.
+  /// Returns the next entry in the lease's linked list, including dropped entries, or null at the
+  /// end.
   [[nodiscard]] RenewedEntry* next() const noexcept { return published_next_.load(); }
   void append(std::unique_ptr<RenewedEntry> next) noexcept;
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept {
@@ -91,7 +95,7 @@ class RenewedEntry final : public Scheduler::Task {
   }
   [[nodiscard]] Siblings& siblings() const noexcept { return siblings_; }
 
-  /// Renewals at one server share a round trip.
+  /// Groups the scheduled renewals by server, so that those at one server share a round trip.
   [[nodiscard]] const void* group() const noexcept override { return &own.lock.server(); }
   [[nodiscard]] double batch_share() const noexcept override;
   [[nodiscard]] bool can_wait() const noexcept override;
@@ -105,13 +109,14 @@ class RenewedEntry final : public Scheduler::Task {
   /// locking, but run_batch() calls end() for every appended renewal.
   std::optional<Scheduler::Times> begin(Clock::time_point now, std::size_t index,
                                         std::vector<BackgroundRenewal>& renewals) MCL_NO_ANALYSIS;
-  /// Acts on the outcome, and unlocks the mutex.
+  /// Sets the time of the next renewal or retry, or marks the lease as lost. Unlocks the mutex that
+  /// begin() locked.
   void end(BackgroundRenewal& attempt, Clock::time_point started);
   std::optional<Scheduler::Times> report(const BackgroundRenewal& attempt);
   /// Stops background renewal if the lease needs none or has reached its limit. Returns whether
   /// renewal is stopped.
-  bool stop_at_limit() MCL_REQUIRES(own.mutex);
-  [[nodiscard]] Scheduler::Times next_times() const MCL_REQUIRES(own.mutex);
+  bool stop_renewing_if_at_limit() MCL_REQUIRES(own.mutex);
+  [[nodiscard]] Scheduler::Times next_renewal_window() const MCL_REQUIRES(own.mutex);
   [[nodiscard]] std::shared_ptr<Scheduler::Task> task() {
     return {lease_.shared_from_this(), this};
   }

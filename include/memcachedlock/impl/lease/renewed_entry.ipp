@@ -26,9 +26,10 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// A fail-open holder that was notified of its grant confirms it after this delay. A holder that
-// releases the lock sooner saves the request.
-constexpr milliseconds confirm_after{50};
+// A fail-open waiter that is notified that it got the lock acknowledges this to memcached only
+// after this delay. If it releases the lock sooner, the acknowledgment is never sent, which saves a
+// request.
+constexpr milliseconds grant_confirmation_delay{50};
 
 /// Compacts at most one record's log, because other renewals are blocked in the meantime.
 void compact_one_log(Server& server, std::span<const Server::Write> requests,
@@ -39,7 +40,7 @@ void compact_one_log(Server& server, std::span<const Server::Write> requests,
   }
 }
 
-/// Reclaims the entries that the server lost in a restart or flush.
+/// Restores the locks that the server lost in a restart or flush.
 void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
   std::vector<LockReclaim> reclaims;
   reclaims.reserve(missing.size());
@@ -88,13 +89,15 @@ void renew_together(std::vector<Renewal*> pending, milliseconds limit, int round
 
       // A write counts only if the key is held at each server that the server list now requires.
       const bool has_landed = verdict == LeaseRenewal::Verdict::applied;
-      const bool is_partial = renewal.requests.partial_end() != Clock::time_point{};
-      const bool is_placed =
+      const bool is_partial = renewal.requests.partial_renewal_end() != Clock::time_point{};
+      const bool is_held_at_required_servers =
           (has_landed || is_partial) &&
           renewal.entry->siblings().reconcile_placement(renewal, found[index].metadata);
-      renewal.partial_end = is_placed ? renewal.requests.partial_end() : Clock::time_point{};
+      renewal.partial_renewal_end = is_held_at_required_servers
+                                        ? renewal.requests.partial_renewal_end()
+                                        : Clock::time_point{};
       if (!has_landed) continue;
-      renewal.outcome = !is_placed ? RenewalOutcome::misplaced
+      renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::misplaced
                         : renewal.requests.begin(renewal.entry->renewal_policy())
                             ? RenewalOutcome::done
                             : RenewalOutcome::lost;
@@ -110,10 +113,11 @@ struct RenewedEntry::BackgroundRenewal {
   Renewal renewal;
   // The entry's position in the scheduler's batch.
   std::size_t index = 0;
-  // Whether to report an `extended` event. Confirming or growing a lease is not an extension.
-  bool is_extension = false;
+  // Whether to report an `extended` event to the observer. False for a renewal that only
+  // acknowledges a grant or lengthens a short initial lease.
+  bool should_report_extended = false;
   // The server responded, but none of the writes succeeded.
-  bool responded = false;
+  bool did_server_respond = false;
   // Whether to report `error` to the observer.
   bool should_report = true;
   // The reason why the lease was not renewed.
@@ -136,10 +140,11 @@ void RenewedEntry::start() {
     const MutexLock lock(own.mutex);
     if (renewing_.exchange(true)) return;
     const auto now = Clock::now();
-    auto pause = (own.until.load() - now) / 3;
-    if (!own.confirmed) pause = std::min<Clock::duration>(pause, confirm_after);
-    next_renewal_ = now + pause;
-    times = next_times();
+    auto renewal_delay = (own.until.load() - now) / 3;
+    if (!own.confirmed)
+      renewal_delay = std::min<Clock::duration>(renewal_delay, grant_confirmation_delay);
+    next_renewal_ = now + renewal_delay;
+    times = next_renewal_window();
   }
   was_scheduled_.store(true);
   own.lock.server().renewal_scheduler().schedule(task(), times);
@@ -151,10 +156,10 @@ void RenewedEntry::stop() noexcept {
   if (was_scheduled_.load()) own.lock.server().renewal_scheduler().cancel(task());
 }
 
-/// Checks the limit again after clearing `renewing_`. Another thread may have moved the limit and
-/// called start(), which returns without locking while `renewing_` is set. That request to keep
-/// renewing would otherwise be missed.
-bool RenewedEntry::stop_at_limit() {
+/// Checks the renewal limit again after clearing `renewing_`, to close a race. Another thread may
+/// have just postponed the limit and called start(), which does nothing while `renewing_` is set.
+/// Without the second check, renewal would stop although it should continue.
+bool RenewedEntry::stop_renewing_if_at_limit() {
   const auto is_renewable = [this] {
     return renewal_policy().needs_renewals() && own.until.load() < renewal_policy().limit();
   };
@@ -164,21 +169,22 @@ bool RenewedEntry::stop_at_limit() {
   return false;
 }
 
-Scheduler::Times RenewedEntry::next_times() const {
+Scheduler::Times RenewedEntry::next_renewal_window() const {
   const auto latest = lease_.loss_deadline();
   return {std::min(next_renewal_, latest), latest};
 }
 
-/// A batch is sent as one request and holds the mutexes of all its entries, which prevents
-/// RestartWatch from reclaiming them in parallel. Batches of reclaimable entries are therefore kept
-/// small. The same limit applies under ThreadSanitizer, which aborts if a thread holds 64 mutexes.
+/// Returns the fraction of a batch that this entry takes up. A batch holds the mutexes of all its
+/// entries, which prevents RestartWatch from restoring them in parallel after a restart, so batches
+/// of restorable entries are kept small. The same limit applies under ThreadSanitizer, which aborts
+/// if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = own.may_reclaim.load() || has_thread_sanitizer();
   return needs_small_batch ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 
-/// Returns true for a renewal that would probably finish too late anyway. Under overload, such
-/// renewals must not go first, or they would make all the others late as well.
+/// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
+/// overload, running such renewals first would make all the others late as well.
 bool RenewedEntry::can_wait() const noexcept {
   return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.loss_deadline();
 }
@@ -224,7 +230,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   }
   for (BackgroundRenewal& attempt : renewals) {
     if (!attempt.renewal.outcome) {
-      attempt.responded = failure.empty();
+      attempt.did_server_respond = failure.empty();
       attempt.error = text_or_oom(
           [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });
     }
@@ -249,25 +255,26 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   // deadlock.
   if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
   // An extension may already have renewed the lease up to its limit.
-  if (own.confirmed) (void)stop_at_limit();
+  if (own.confirmed) (void)stop_renewing_if_at_limit();
   const auto limit = renewal_policy().limit();
-  const bool renews = renewal_policy().needs_renewals();
+  const bool needs_renewals = renewal_policy().needs_renewals();
 
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto pause_end = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= pause_end) {
-      // Cap the last renewal at the limit, or a hung holder would keep the key for longer than
-      // allowed.
+      // Do not renew past the renewal limit (such as the end of `max_hold`), or a hung holder would
+      // keep the key for longer than allowed.
       auto lease = lease_.next_lease_length();
-      if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
-      renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
-                          .index = index,
-                          .is_extension = own.confirmed && renewal_policy().is_renewed()});
+      if (needs_renewals) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
+      renewals.push_back(
+          {.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
+           .index = index,
+           .should_report_extended = own.confirmed && renewal_policy().is_renewed()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = pause_end;
-    again = next_times();
+    again = next_renewal_window();
   }
   own.mutex.unlock();
   return again;
@@ -287,7 +294,7 @@ void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
     last_error_ = text_or_oom([&] { return attempt.error; });
     constexpr milliseconds shortest{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
-    attempt.is_extension = false;
+    attempt.should_report_extended = false;
   } else if (attempt.error.empty()) {
     next_renewal_ = started + lease / 3;
     conflict_backoff_ = {};
@@ -296,9 +303,10 @@ void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
     constexpr milliseconds min_backoff{5};
     const auto max_backoff =
         std::clamp(lease_.next_lease_length() / 20, min_backoff, milliseconds(1'000));
-    if (attempt.responded) {
+    if (attempt.did_server_respond) {
       // If the entry was written, the new lease is valid until its item expires.
-      if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
+      if (renewal.partial_renewal_end > own.until.load())
+        own.until.store(renewal.partial_renewal_end);
       attempt.should_report = conflict_backoff_.count() == 0;
       // If the CAS id has changed, another client wrote first, so retry soon. Otherwise the server
       // is rejecting writes, for example because its memory is full, so back off exponentially.
@@ -312,24 +320,27 @@ void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
     }
   }
 
-  attempt.again = next_times();
+  attempt.again = next_renewal_window();
   const bool must_retry = !attempt.error.empty() || renewal.outcome == RenewalOutcome::misplaced;
-  if (!must_retry && stop_at_limit()) attempt.again.reset();
+  if (!must_retry && stop_renewing_if_at_limit()) attempt.again.reset();
   own.mutex.unlock();
 }
 
-/// Only the first needed entry reports an extension, because all are extended together.
+/// Notifies the observer of the renewal's outcome, and returns when to run again. If the lease has
+/// entries at two servers, only the older one reports `extended`, to avoid duplicate events.
 std::optional<Scheduler::Times> RenewedEntry::report(const BackgroundRenewal& attempt) {
   own.lock->cluster->report_list_change(own.lock.server());
   Event event;
   if (!attempt.error.empty() && attempt.should_report) {
-    event.kind = attempt.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;
+    event.kind = attempt.renewal.is_server_list_mismatch ? EventKind::servers_differ
+                                                         : EventKind::unavailable;
     event.detail = attempt.error;
     lease_.notify(own.lock, event);
   }
   lease_.announce_if_lost();
   if (lease_.state() != KeyLease::State::held) return std::nullopt;
-  if (attempt.error.empty() && attempt.is_extension && siblings_.first_needed() == this) {
+  if (attempt.error.empty() && attempt.should_report_extended &&
+      siblings_.oldest_needed_entry() == this) {
     event.kind = EventKind::extended;
     lease_.notify(lease_.routed_lock(), event);
   }

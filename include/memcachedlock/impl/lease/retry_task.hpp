@@ -11,11 +11,14 @@
 
 namespace memcachedlock::detail {
 
-/// Repeats an attempt until it returns true. At exit, all RetryTasks share one additional minute.
-/// If the server refuses connections, they get only one second, which is enough to cover a restart.
+/// Repeats an attempt until it returns true. At process exit, pending RetryTasks keep trying for up
+/// to one minute in total. If the server refuses connections, they stop after one second, which is
+/// enough to cover a restart.
 class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
-  /// If `has_time` is false, the attempt must give up and return true without sending a request.
+  /// Makes one attempt, and returns true if no retry is needed. `has_time` is false when the time
+  /// allowed at process exit has run out. The attempt must then return true without sending a
+  /// request.
   using Attempt = std::function<bool(bool has_time)>;
 
   RetryTask(ServerAddress server, Attempt attempt)

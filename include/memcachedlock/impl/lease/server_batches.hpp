@@ -1,4 +1,7 @@
-// Groups the replicas of several leases by server, for an extension or a release.
+// Groups the requests for several leases by server, for an extension or a release.
+//
+// A *replica* is a key's lease at one server. An ordinary lock has one and a majority lock up to
+// three. A replica's *rank* is its index, which is also the order in which clients acquire them.
 #pragma once
 
 #include <algorithm>
@@ -19,10 +22,10 @@ namespace memcachedlock::detail {
 /// The leases of one or more keys, in key order. Null pointers are skipped.
 using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 
-/// An operation that makes one `Call` per replica. Calls with the same rank and server form a
-/// batch. Higher ranks are sent first, so that a waiter that acquires the first replica finds the
-/// others already free. Within a batch the calls stay in key order, which is the order in which all
-/// threads lock entry mutexes.
+/// An operation that makes one `Call` for each key at each server that holds it. Calls with the
+/// same server and rank (replica index) form a batch. Higher ranks are sent first, so that a waiter
+/// that acquires the first replica of a released lock finds the others already free. Within a batch
+/// the calls stay in key order, which is the order in which all threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
 template <class Call>
@@ -46,7 +49,7 @@ class ServerBatches {
       try {
         std::vector batches{first};
         while (!unsent_.empty() && unsent_.front().rank == rank) batches.push_back(take_batch());
-        in_parallel_on_pools(batches, pool_of,
+        in_parallel_on_pools(batches, scheduler_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
         unsent_ = remaining;
@@ -69,7 +72,8 @@ class ServerBatches {
   /// thrown, it is thrown before the first such call.
   template <class F>
   ServerBatches(KeyLeases leases, const F& replicas_of)
-      : leases_(leases.size()), calls_(leases.size() * (has_majority(leases) ? max_replicas : 1)) {
+      : leases_(leases.size()),
+        calls_(leases.size() * (has_majority_lock(leases) ? max_replicas : 1)) {
     std::size_t count = 0;
     for (std::size_t key = 0; key < leases.size(); ++key) {
       leases_[key] = leases[key];
@@ -108,13 +112,13 @@ class ServerBatches {
   }
 
  private:
-  static bool has_majority(KeyLeases leases) {
+  static bool has_majority_lock(KeyLeases leases) {
     return std::ranges::any_of(leases,
                                [](const auto& one) { return one && one->spec().is_majority(); });
   }
   static Server& server_of(const Call& call) { return call.replica->routed_lock().server(); }
 
-  static Scheduler& pool_of(std::span<Call> batch) {
+  static Scheduler& scheduler_of(std::span<Call> batch) {
     return server_of(batch.front()).acquire_scheduler();
   }
 
@@ -129,7 +133,8 @@ class ServerBatches {
   }
 
   void send_batch(std::span<Call> batch) noexcept {
-    // If an observer has forked, the child must not touch its parent's leases.
+    // If an observer callback has called fork(), the child process must not touch its parent's
+    // leases.
     if (batch.front().replica->is_inherited()) return;
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
     std::optional<FailFastScope> scope;

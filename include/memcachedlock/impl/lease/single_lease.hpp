@@ -32,8 +32,8 @@ struct ReleaseOptions {
   bool warn_of_loss = false;
 };
 
-/// One replica's part in an extension or a release. Only a majority lock has several replicas per
-/// key.
+/// The part of an extension or a release that concerns one key at one server. Only a majority lock
+/// has several of these per key.
 struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
   std::size_t key = 0;   ///< The index of the replica's KeyLease within the operation.
@@ -48,33 +48,35 @@ struct RenewalCall : ReplicaCall {
 };
 
 struct ReleaseCall : ReplicaCall {
-  bool was_held = false;        ///< The lease was still valid when the release began.
-  bool had_lapsed = false;      ///< The lease was provisional, and its entry had expired.
-  bool should_keep = false;     ///< The key must stay reserved for LockOptions::at_least.
-  bool is_handed_over = false;  ///< The next thread of this process now holds the lock.
+  bool was_held = false;              ///< The lease was still valid when the release began.
+  bool had_lapsed = false;            ///< with_zlock()'s short initial lease had expired.
+  bool should_stay_reserved = false;  ///< The key must stay reserved for LockOptions::at_least.
+  bool is_handed_over = false;        ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
   std::string error;  ///< The reason if the outcome is `unavailable`.
 };
 
-/// A KeyLease whose only replica is the lease itself. During a server list change, it has an entry
-/// at each of the key's two home servers.
+/// A key's lease at a single server. During a server list change, it has an entry at both the old
+/// and the new server of the key.
 class SingleLease final : public KeyLease {
  public:
   explicit SingleLease(Granted&& granted);
-  /// Adds the entry at a second home server, and adopts that entry's fencing token. Must be called
-  /// before the lease is visible to other threads.
+  /// Adds the entry at the key's second server during a server list change, and adopts that entry's
+  /// fencing token. Must be called before the lease is visible to other threads.
   void add(Granted&& second);
-  /// Registers the entries to be reclaimed after a restart or flush. Must be called after add(),
-  /// and once a std::shared_ptr owns the lease.
+  /// Arranges for the lock to be restored after a restart or flush. Must be called after add(), and
+  /// once a std::shared_ptr owns the lease.
   void watch_for_restarts() noexcept;
-  /// Returns whether this is a ZLock's lease without a restart guard, while the nested lock `inner`
-  /// requires one.
+  /// Returns whether the nested lock `inner` requires protection against memcached restarts
+  /// (LockOptions::restart_guard), while this lease belongs to a ZLock that was acquired without
+  /// it.
   [[nodiscard]] bool lacks_guard_of(const LockSpec& inner) const noexcept;
-  /// Applies the restart guard of `inner` to decide whether it may reenter this lease, and writes
-  /// the `^granted` marker if so. If a server has lost the entry, marks the lease as lost and
-  /// returns nullopt. Throws Unavailable, ServerError.
+  /// Decides whether the nested lock `inner` may reenter this lease, by making the restart check
+  /// that LockOptions::restart_guard of `inner` requires. If it may, records at the server that a
+  /// lock has been granted. If a server has lost this lock, marks the lease as lost and returns
+  /// nullopt. Throws Unavailable, ServerError.
   [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
-  /// Allows the entries to be reclaimed after any later restart or flush.
+  /// Allows the lock to be restored after any later restart or flush.
   void adopt_guard() noexcept;
 
   /// Renews replicas at one server, never shortening a lease. Call this through Extension, which
@@ -137,12 +139,12 @@ class SingleLease final : public KeyLease {
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
 
   void stop_holding(ReleaseCall& call, ReleaseOptions options);
-  static void keep_for_at_least(std::span<ReleaseCall> calls) noexcept;
-  static void retry_at_least(std::span<const ReleaseCall> calls) noexcept;
+  static void reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept;
+  static void retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept;
   [[nodiscard]] bool needs_reservation() const;
-  void warn_of_early_end() const noexcept;
-  static void remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept;
-  [[nodiscard]] bool may_share_removal(const ReleaseCall& call, Await await);
+  void warn_of_unmet_min_lock_time() const noexcept;
+  static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
+  [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);
   void remove_or_hand_over(ReleaseCall& call, Await await) noexcept;
   void conclude_release(ReleaseCall& call);
 

@@ -71,34 +71,35 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 
   for (ReleaseCall& call : calls) call.replica->stop_holding(call, options);
 
-  // The next two calls set the outcome of each key that they handle. Up to two keys are released
-  // individually, which is just as fast and yields an exact outcome for each key.
-  keep_for_at_least(calls);
-  if (calls.size() > 2) remove_in_shared_requests(calls, options.await);
+  // The next two calls set the outcome of each key that they handle, and the loop releases the rest
+  // one by one. Batching starts at three keys, because releasing two individually is just as fast
+  // and yields an exact outcome for each.
+  reserve_for_min_lock_time(calls);
+  if (calls.size() > 2) remove_in_batches(calls, options.await);
 
   for (ReleaseCall& call : calls) {
     if (!call.outcome) call.replica->remove_or_hand_over(call, options.await);
     call.replica->conclude_release(call);
   }
-  retry_at_least(calls);
+  retry_failed_reservations(calls);
 }
 
-/// Changes the state before any request is sent, so that no new renewal can start. A renewal after
-/// the release would report a false loss, or reclaim the entry after a restart.
+/// Ends the lease locally before any request is sent, so that no new renewal can start. A renewal
+/// after the release would report a false loss, or would restore the released lock after a restart.
 void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
-  const bool is_in_time = is_held();
+  const bool is_lease_valid = is_held();
   const bool has_at_least = options.honor_at_least && spec().options.at_least.count() > 0;
   const bool must_reserve = has_at_least && Clock::now() < at_least_end();
 
   // Use compare-and-swap, because the watchdog may mark the lease as lost concurrently, and a loss
   // is final.
   State held = State::held;
-  call.was_held = is_in_time && state_.compare_exchange_strong(
-                                    held, must_reserve ? State::reserved : State::ended);
+  call.was_held = is_lease_valid && state_.compare_exchange_strong(
+                                        held, must_reserve ? State::reserved : State::ended);
   call.had_lapsed = renewal_policy().is_provisional() && Clock::now() >= valid_until();
-  call.should_keep = call.was_held && must_reserve;
-  is_kept_for_at_least_.store(call.should_keep);
+  call.should_stay_reserved = call.was_held && must_reserve;
+  is_kept_for_at_least_.store(call.should_stay_reserved);
 
   if (call.was_held) {
     first_entry().note_hold();
@@ -112,7 +113,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
 
   // A valid lease has two fast paths: a hand-over, and a release that does not wait for the
   // response. Neither applies while a server list change gives the lease two entries.
-  if (call.was_held && entries_.is_single()) {
+  if (call.was_held && entries_.has_only_first_entry()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
     call.is_handed_over = hand_over(own, renewal_policy(), cohort_);
@@ -141,7 +142,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   // still have been applied, so it needs the timer too.
   const bool may_be_reserved =
       call.outcome == Release::unavailable && Clock::now() < at_least_end();
-  if (call.should_keep && (call.outcome == Release::released || may_be_reserved)) {
+  if (call.should_stay_reserved && (call.outcome == Release::released || may_be_reserved)) {
     start_reservation_timer(at_least_end());
   } else {
     is_kept_for_at_least_.store(false);
@@ -149,8 +150,10 @@ void SingleLease::conclude_release(ReleaseCall& call) {
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
 
-  // If the lease had expired, the work was not fully protected, even if the entry was still there.
-  // After a provisional lease has lapsed, only a response proves that no other client held the key.
+  // If the lease had expired, report a loss even if the entry was still there, because the work was
+  // not fully protected. The short initial lease of with_zlock() may expire harmlessly
+  // (`had_lapsed`), but only if the release got a response, which shows whether another client took
+  // the key.
   const bool may_have_been_passed = call.had_lapsed && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_been_passed) call.outcome = Release::lost;
   routed_lock().server().note_release();
@@ -226,8 +229,8 @@ void SingleLease::remove_async() noexcept {
 
 // Batched release
 
-bool SingleLease::may_share_removal(const ReleaseCall& call, Await await) {
-  if (call.outcome || !call.was_held || !entries_.is_single()) return false;
+bool SingleLease::may_batch_removal(const ReleaseCall& call, Await await) {
+  if (call.outcome || !call.was_held || !entries_.has_only_first_entry()) return false;
   HeldEntry& own = first_entry();
   const MutexLock lock(own.mutex);
   // A release that need not wait for its response is cheaper than a batched one.
@@ -237,11 +240,11 @@ bool SingleLease::may_share_removal(const ReleaseCall& call, Await await) {
 
 /// Removes eligible entries in batches. The caller individually releases each key that is left
 /// without an outcome.
-void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept {
+void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept {
   std::vector<ReleaseCall*> batched;
   try {
     for (ReleaseCall& call : calls) {
-      if (call.replica->may_share_removal(call, await)) batched.push_back(&call);
+      if (call.replica->may_batch_removal(call, await)) batched.push_back(&call);
     }
   } catch (const std::bad_alloc&) {
     return;
@@ -265,7 +268,7 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
   });
 }
 
-// The restart guard of a nested lock (PROTOCOL.md, "Rules of restarts")
+// Restart protection for a nested lock (PROTOCOL.md, "Rules of restarts")
 
 bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
@@ -273,18 +276,18 @@ bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
 }
 
 std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
-  // This lease has not been watching for restarts so far. A watch that starts now can reclaim the
-  // entry within the restart pause only if the restart or flush was recent, so an older lease
-  // checks the server's id explicitly.
-  constexpr milliseconds recent{300};
-  const bool may_have_missed_loss = Clock::now() - renewal_policy().since() > recent;
+  // This lease has not been watching for restarts so far. If it was acquired only moments ago,
+  // there is still time to restore the lock after any restart or flush since then. For an older
+  // lease it may be too late, so check that the server still has the id that it had at the acquire.
+  constexpr milliseconds max_unwatched_age{300};
+  const bool may_have_missed_restart = Clock::now() - renewal_policy().since() > max_unwatched_age;
 
   Admission admission{.is_admitted = true};
   entries_.for_each([&](RenewedEntry& renewed_entry) {
     if (!admission.is_admitted || was_lost()) return;
     Server& server = renewed_entry.own.lock.server();
     const Key& key = spec().key;
-    if (may_have_missed_loss &&
+    if (may_have_missed_restart &&
         id_of(server.read(key).metadata) != renewed_entry.own.home.metadata().id)
       return mark_lost();
 
@@ -308,14 +311,14 @@ void SingleLease::adopt_guard() noexcept {
 /// Reserves the keys for the remainder of LockOptions::at_least, plus up to one second to allow for
 /// a slow response. If the process exits before its timer removes the entry, the key becomes free
 /// that much later.
-void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
-  const auto fail = [](ReleaseCall& call, const std::exception& error) {
+void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept {
+  const auto mark_unavailable = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
     call.error = text_or_oom([&] { return error.what(); });
   };
   std::vector<RenewalCall> renewals;
   for (std::size_t index = 0; index < calls.size(); ++index) {
-    if (!calls[index].should_keep) continue;
+    if (!calls[index].should_stay_reserved) continue;
     const SingleLease& lease = *calls[index].replica;
     const auto remaining = std::max(
         std::chrono::ceil<milliseconds>(lease.at_least_end() - Clock::now()), milliseconds(0));
@@ -327,7 +330,7 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
           remaining + std::chrono::seconds(1),
           std::max(lease.renewal_policy().length(), lease.spec().options.at_least));
     } catch (const std::bad_alloc& error) {
-      fail(calls[index], error);
+      mark_unavailable(calls[index], error);
     }
   }
   if (renewals.empty()) return;
@@ -343,7 +346,7 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
         throw Unavailable("no response within the minimum lock time");
       calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
     } catch (const std::exception& error) {
-      fail(calls[renewal.key], error);
+      mark_unavailable(calls[renewal.key], error);
     }
   }
 }
@@ -355,7 +358,7 @@ bool SingleLease::needs_reservation() const {
 }
 
 /// Retries the reservations that got no response, in the background, until their leases expire.
-void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
+void SingleLease::retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept {
   const auto has_failed = [](const ReleaseCall& call) {
     return call.outcome == Release::unavailable && call.replica->needs_reservation();
   };
@@ -366,29 +369,29 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
 
     Server& server = calls.front().replica->routed_lock().server();
     const auto task = std::make_shared<RetryTask>(
-        server.address(), [open = std::move(failed)](bool has_time) mutable {
+        server.address(), [pending = std::move(failed)](bool has_time) mutable {
           const EventBuffer buffer;
-          std::erase_if(open,
+          std::erase_if(pending,
                         [](const ReleaseCall& call) { return !call.replica->needs_reservation(); });
-          for (ReleaseCall& call : open)
-            call.should_keep = has_time && Clock::now() < call.replica->valid_until();
-          keep_for_at_least(open);
-          std::erase_if(open, [](const ReleaseCall& call) {
-            if (call.should_keep && call.outcome == Release::unavailable) return false;
-            if (call.outcome != Release::released) call.replica->warn_of_early_end();
+          for (ReleaseCall& call : pending)
+            call.should_stay_reserved = has_time && Clock::now() < call.replica->valid_until();
+          reserve_for_min_lock_time(pending);
+          std::erase_if(pending, [](const ReleaseCall& call) {
+            if (call.should_stay_reserved && call.outcome == Release::unavailable) return false;
+            if (call.outcome != Release::released) call.replica->warn_of_unmet_min_lock_time();
             return true;
           });
-          return open.empty();
+          return pending.empty();
         });
     task->start_in(server.acquire_scheduler());
   } catch (const std::exception&) {  // Out of threads or memory.
     for (const ReleaseCall& call : calls) {
-      if (has_failed(call)) call.replica->warn_of_early_end();
+      if (has_failed(call)) call.replica->warn_of_unmet_min_lock_time();
     }
   }
 }
 
-void SingleLease::warn_of_early_end() const noexcept {
+void SingleLease::warn_of_unmet_min_lock_time() const noexcept {
   routed_lock().warn(
       WarningKind::early_end,
       "{} did not confirm the minimum lock time of \"{}\", so the key may become free "
@@ -414,8 +417,8 @@ bool SingleLease::may_renew(RenewalKind kind) const {
   return kind == RenewalKind::lease ? is_held() : state() == State::reserved;
 }
 
-/// Leases with a single entry and an unchanged length share a request. The others are renewed
-/// individually, because they may have to wait for a second server.
+/// Renews leases in a shared request if they are stored at one server and keep their duration. The
+/// others are renewed individually, because they may need additional requests or a second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
     for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> chunk) {
@@ -453,11 +456,11 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
     SingleLease& lease = *call.replica;
     const milliseconds lease_length =
         kind == RenewalKind::lease ? lease.next_lease_length() : call.length;
-    const bool lengthens =
+    const bool needs_longer_lease =
         kind == RenewalKind::lease && call.length > lease.renewal_policy().length();
     renewals.push_back(
         {&lease.entries_.first(), LeaseRenewal(lease.first_entry(), lease_length, kind)});
-    if (lease.entries_.is_single() && !lengthens && lease.may_renew(kind)) {
+    if (lease.entries_.has_only_first_entry() && !needs_longer_lease && lease.may_renew(kind)) {
       open.push_back(&renewals.back());
     }
   }
@@ -482,7 +485,8 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     try {
       const auto breaker_scope = spec().breaker_scope();
       routed_lock().throw_if_skipped();
-      // The owner relies on this reservation, so the servers must record its duration.
+      // A server list change waits only for the longest lease that the servers know of, so make the
+      // reservation's duration count as a lease duration.
       renewal_policy().lengthen(time);
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
     } catch (const std::exception&) {
@@ -570,9 +574,9 @@ void SingleLease::ReservationTimer::on_stop() {
   if (lease_.is_kept_for_at_least_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock())
     return;
   State reserved = State::reserved;
-  const bool ends = lease_.state_.compare_exchange_strong(reserved, State::ended);
+  const bool has_ended = lease_.state_.compare_exchange_strong(reserved, State::ended);
   lease_.mutex_.unlock();
-  if (!ends) return;
+  if (!has_ended) return;
   lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
     remove_entry_at_exit(renewed_entry.own.lock, renewed_entry.own.acquisition_id);
   });

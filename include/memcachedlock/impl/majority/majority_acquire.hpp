@@ -1,4 +1,5 @@
-// Acquires a majority lock, whose key is replicated on three servers.
+// Acquires a majority lock, whose key is replicated on three servers. The lock at each server is a
+// *replica*, and its index (0 to 2) is its *rank*. A *quorum* is any two replicas.
 #pragma once
 
 #include <bitset>
@@ -12,12 +13,12 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires the replicas of a key in rank order, one SingleAcquire at a time, until it has a
-/// quorum. Throws Unavailable if fewer than a quorum of the servers respond.
+/// Acquires a key at its three servers in a fixed order (by rank), one SingleAcquire at a time,
+/// until it holds two of them. Throws Unavailable if fewer than two of the servers respond.
 ///
-/// While waiting for a replica, the acquire holds only replicas of lower rank and does not renew
-/// them, so clients cannot deadlock. It skips servers that are unreachable or still blocked by
-/// their restart guard.
+/// While waiting at one server, the acquire holds the key only at earlier servers and does not
+/// renew it there, so clients cannot deadlock. It skips servers that are unreachable, or that were
+/// restarted or flushed too recently to grant locks.
 class MajorityAcquire final : public KeyAcquire {
  public:
   MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
@@ -30,12 +31,15 @@ class MajorityAcquire final : public KeyAcquire {
  private:
   using Ranks = std::bitset<max_replicas>;
 
-  /// One pass over the replicas. If it ends without a quorum, another one follows.
+  /// One attempt to acquire the key at each server in turn. If it does not get a majority, another
+  /// round follows.
   struct Round {
     Ranks untried = Ranks().set();
-    /// The replicas that were released while waiting for one of higher rank.
+    /// The replicas that this acquire held but released, because it had to wait too long at a later
+    /// server.
     Ranks yielded = {};
-    /// Whether the round is trying the yielded replicas once more, without waiting.
+    /// Whether the round is trying to get the released replicas (`yielded`) back, without waiting
+    /// for them.
     bool is_reacquiring = false;
     bool has_waited = false;
     std::size_t unavailable = 0;
@@ -47,13 +51,13 @@ class MajorityAcquire final : public KeyAcquire {
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept override { return lock_; }
 
   std::optional<NextStep> continue_round();
-  std::optional<NextStep> step_replica();
-  NextStep keep_waiting(NextStep next_step);
+  std::optional<NextStep> step_replica_acquire();
+  NextStep keep_waiting_for_replica(NextStep next_step);
   std::optional<NextStep> begin_next_replica();
   std::optional<NextStep> finish();
   std::optional<NextStep> end_round();
   std::optional<NextStep> time_out();
-  void end_replica() noexcept;
+  void end_replica_acquire() noexcept;
   void roll_back() noexcept;
 
   const RoutedLock lock_;

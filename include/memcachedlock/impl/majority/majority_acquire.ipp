@@ -20,15 +20,15 @@ namespace {
 constexpr std::chrono::milliseconds pause_between_rounds{500};
 constexpr std::chrono::milliseconds yield_replicas_after{500};
 
-/// Returns whether the error is an outage, for which the other servers may form the quorum. An
-/// unreadable item is not an outage, because it may be a lock written by an earlier version, whose
-/// holder does not know about the other replicas.
+/// Returns whether the error means that a server is down or failing, in which case the other two
+/// may still form a majority. An unreadable item does not count, because it may be a lock written
+/// by an earlier version of the library, whose holder does not lock the other servers.
 bool is_outage(const Error& error) {
   if (is_instance_of<ServersDiffer>(error) || is_instance_of<UnreadableItem>(error)) return false;
   return is_instance_of<Unavailable>(error) || is_instance_of<ServerError>(error);
 }
 
-GiveUp reason_of(const Error& error) {
+GiveUp give_up_reason_of(const Error& error) {
   if (is_instance_of<Cancelled>(error)) return GiveUp::cancelled;
   return is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error)
              ? GiveUp::refused
@@ -46,7 +46,7 @@ MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, W
 
 MajorityAcquire::~MajorityAcquire() {
   (void)detect_fork();
-  end_replica();
+  end_replica_acquire();
   roll_back();
   if (result().kind != KeyHold::Kind::reentered)
     poll_servers(lock_->cluster, lock_->options.timeout);
@@ -80,7 +80,7 @@ std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
   return next_step;
 } catch (const Error& error) {
   // reenter() has already reported a LeaseLost error.
-  if (!is_instance_of<LeaseLost>(error)) notify_given_up(reason_of(error));
+  if (!is_instance_of<LeaseLost>(error)) notify_given_up(give_up_reason_of(error));
   throw;
 }
 
@@ -94,10 +94,10 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
     if (&replica_->server() != server_) return first;
   }
   try {
-    return step_replica();
+    return step_replica_acquire();
   } catch (const Error& error) {
     if (!is_outage(error) || !replica_) throw;
-    end_replica();
+    end_replica_acquire();
     if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
     if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
     if (spec().retries(error)) {
@@ -110,29 +110,30 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
   }
 }
 
-std::optional<NextStep> MajorityAcquire::step_replica() {
+std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   if (std::exchange(is_first_step_, false)) replica_started_ = Clock::now();
   replica_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_->step(/*cancelled=*/false);
-  const auto guarded = replica_->guarded_until();
-  if (next_step && !guarded) return keep_waiting(*next_step);
+  const auto restart_guard_end = replica_->guarded_until();
+  if (next_step && !restart_guard_end) return keep_waiting_for_replica(*next_step);
   held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
   if (!held_[rank_]) blocking_lock_ = replica_->blocking_lock();
-  end_replica();
-  if (guarded) round_->guarded_until = std::min(round_->guarded_until, *guarded);
+  end_replica_acquire();
+  if (restart_guard_end)
+    round_->guarded_until = std::min(round_->guarded_until, *restart_guard_end);
   // try_lock() stops at a replica that another client holds. Otherwise two clients might get one
   // replica each, and both fail.
-  if (!held_[rank_] && !guarded && !round_->is_reacquiring) {
+  if (!held_[rank_] && !restart_guard_end && !round_->is_reacquiring) {
     notify_contended();
     return time_out();
   }
-  return Clock::now() < quorum_end(held_) ? finish() : begin_next_replica();
+  return Clock::now() < quorum_valid_until(held_) ? finish() : begin_next_replica();
 }
 
 /// Continues to wait for the current replica. A long wait means that another client holds the lock
 /// without the replicas that this waiter has. The waiter then releases those replicas, because the
 /// holder needs them to survive a server failure.
-NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
+NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
   if (replica_->is_contended()) {
     notify_contended();
     blocking_lock_ = replica_->blocking_lock();
@@ -151,9 +152,9 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   return next_step;
 }
 
-/// Starts acquiring the next replica. A waiter that is granted a replica after yielding others
-/// keeps the grant and tries to reacquire the yielded ones without waiting. If it started over
-/// instead, other clients could starve it.
+/// Starts acquiring the key at the next server. A waiter may get the key at a later server after it
+/// has released the earlier ones during a long wait. It then keeps that server and retries the
+/// earlier ones without waiting. If it started over instead, other clients could starve it.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
   if (round.untried.none() && !round.is_reacquiring && held_ != Replicas{}) {
@@ -192,19 +193,19 @@ std::optional<NextStep> MajorityAcquire::finish() {
   return std::nullopt;
 }
 
-/// Ends a round that did not reach a quorum, typically because servers are down or blocked by their
-/// restart guard. The next round starts after a pause, or immediately if this round yielded
-/// replicas, which may be free now.
+/// Ends a round that did not get a majority, typically because servers are down or were restarted
+/// too recently to grant locks. The next round starts after a pause. It starts immediately if this
+/// round released replicas during a long wait, because those may be free now.
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
-  const bool is_guarded = round.guarded_until != Clock::time_point::max();
-  if (is_guarded && round.yielded.none()) warn_of_guard();
+  const bool is_blocked_by_restart_guard = round.guarded_until != Clock::time_point::max();
+  if (is_blocked_by_restart_guard && round.yielded.none()) warn_of_guard();
   if (wait().is_over()) return time_out();
   roll_back();
   next_round_ = Clock::now();
   if (round.yielded.none()) {
     next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
-    if (is_guarded) set_guarded_until(next_round_);
+    if (is_blocked_by_restart_guard) set_guarded_until(next_round_);
   }
   return NextStep{wait().next_check(next_round_), &RoutedLock(lock_.spec()).server()};
 }
@@ -215,7 +216,7 @@ std::optional<NextStep> MajorityAcquire::time_out() {
   return std::nullopt;
 }
 
-void MajorityAcquire::end_replica() noexcept {
+void MajorityAcquire::end_replica_acquire() noexcept {
   if (replica_ && wait().mode == WaitMode::event_loop) replica_->abandon();
   replica_.reset();
 }

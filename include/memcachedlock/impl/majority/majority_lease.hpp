@@ -1,5 +1,5 @@
 // The lease of a majority lock. Its key is replicated on three servers, and a client holds the lock
-// while it holds at least two replicas.
+// while it holds at least two of these *replicas* (a *quorum*). A replica's index is its *rank*.
 #pragma once
 
 #include <array>
@@ -16,10 +16,11 @@
 namespace memcachedlock::detail {
 
 /// Returns the time until which a quorum of the replicas' leases remains valid.
-[[nodiscard]] Clock::time_point quorum_end(const Replicas& replicas);
+[[nodiscard]] Clock::time_point quorum_valid_until(const Replicas& replicas);
 
-/// A KeyLease that consists of up to three replicas. Any two quorums share a replica, and a writer
-/// holds each of its replicas exclusively, so only readers can have a quorum at the same time.
+/// A KeyLease that consists of up to three per-server leases (replicas). Any two majorities have a
+/// server in common, and a writer holds the key exclusively at each of its servers, so no other
+/// client can have a majority while a writer does.
 ///
 /// If the lease is renewed automatically, background threads also acquire any missing replicas.
 class MajorityLease final : public KeyLease {
@@ -46,7 +47,7 @@ class MajorityLease final : public KeyLease {
   [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
     return spec().options.timeout;
   }
-  [[nodiscard]] Clock::time_point first_check() const override;
+  [[nodiscard]] Clock::time_point next_watchdog_check() const override;
   std::optional<Clock::time_point> watch() override;
 
   [[nodiscard]] Replicas replicas() const;
@@ -65,7 +66,7 @@ class MajorityLease final : public KeyLease {
   mutable Mutex mutex_{Mutex::majority};
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
   // The latest time that valid_until() has ever returned.
-  mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};
+  mutable Clock::time_point latest_reported_expiry_ MCL_GUARDED_BY(mutex_){};
   std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);
   std::array<Clock::time_point, max_replicas> missing_since_ MCL_GUARDED_BY(mutex_){};
 };

@@ -32,7 +32,7 @@ void remove_all_async(const Replicas& replicas) noexcept {
 
 }  // namespace
 
-Clock::time_point quorum_end(const Replicas& replicas) {
+Clock::time_point quorum_valid_until(const Replicas& replicas) {
   std::array<Clock::time_point, max_replicas> ends{};
   std::ranges::transform(replicas, ends.begin(), [](const auto& replica) {
     return is_replica_held(replica) ? replica->valid_until() : Clock::time_point{};
@@ -41,11 +41,11 @@ Clock::time_point quorum_end(const Replicas& replicas) {
   return ends[max_replicas / 2];
 }
 
-/// Acquires a missing replica for the holder of the others.
+/// Acquires the key at the third server for a client that already holds the other two, so that the
+/// lock survives a further server failure.
 ///
-/// After a server restart, the replica is acquired immediately, before a waiting client can take
-/// it. It counts toward the quorum only once the restart guard has ended, because leases granted
-/// before the restart may be valid until then.
+/// After a server restart, the key is acquired immediately, before a waiting client can take it. It
+/// counts toward the majority only once all leases granted before the restart have expired.
 class MajorityLease::Repair final : public BackgroundOperation {
  public:
   Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, WaitContext wait)
@@ -128,8 +128,8 @@ std::map<std::string, FencingToken> MajorityLease::fencing_tokens() const {
 
 Clock::time_point MajorityLease::valid_until() const {
   const MutexLock lock(mutex_);
-  const auto until = quorum_end(replicas_);
-  promised_until_ = std::max(promised_until_, until);
+  const auto until = quorum_valid_until(replicas_);
+  latest_reported_expiry_ = std::max(latest_reported_expiry_, until);
   return until;
 }
 
@@ -146,8 +146,9 @@ void MajorityLease::start_renewal() {
   start_watchdog();
 }
 
-/// A replica may be lost at any renewal, so the quorum is checked regularly.
-Clock::time_point MajorityLease::first_check() const {
+/// Any renewal may find that one server has lost the key, so the watchdog checks regularly that a
+/// majority remains, rather than only when the lease is about to expire.
+Clock::time_point MajorityLease::next_watchdog_check() const {
   const auto now = Clock::now();
   return std::min(now + std::min(last_lease_length() / 12, check_interval), loss_deadline());
 }
@@ -155,7 +156,7 @@ Clock::time_point MajorityLease::first_check() const {
 std::optional<Clock::time_point> MajorityLease::watch() {
   if (state() == State::held) {
     if (renewal_policy().is_renewed() && Clock::now() < renewal_policy().limit()) start_repairs();
-    return first_check();
+    return next_watchdog_check();
   }
   cancel_repairs();
   // Keep the replicas of a lost lease until the latest expiry that valid_until() has reported,
@@ -163,15 +164,17 @@ std::optional<Clock::time_point> MajorityLease::watch() {
   Replicas remaining_replicas;
   {
     const MutexLock lock(mutex_);
-    if (replicas_ != remaining_replicas && Clock::now() < promised_until_) return promised_until_;
+    if (replicas_ != remaining_replicas && Clock::now() < latest_reported_expiry_)
+      return latest_reported_expiry_;
     remaining_replicas.swap(replicas_);
   }
   remove_all_async(remaining_replicas);
   return std::nullopt;
 }
 
-/// A lost replica is reacquired only after the other replicas were due for renewal. An operator may
-/// have force-released the whole lock, and those renewals would detect that.
+/// Returns whether to acquire the key at server `rank` now. If the key was lost there, waits until
+/// the other servers were due for renewal. An operator may have force-released the whole lock,
+/// which those renewals would detect, and the key must then not be acquired again.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
   if (!repairs_[rank].expired() || is_replica_held(replicas_[rank])) return false;
@@ -181,8 +184,8 @@ bool MajorityLease::needs_repair(std::size_t rank) {
          now >= missing_since_[rank] + renewal_policy().length() / 3 + check_interval;
 }
 
-/// The driver is set up without holding `mutex_`. Its steps lock `mutex_` while holding the
-/// driver's mutex, so the opposite order could deadlock.
+/// Sets up each AsyncDriver without holding `mutex_`. A running repair locks `mutex_` while it
+/// holds its driver's mutex, so locking them in the opposite order here could deadlock.
 void MajorityLease::start_repairs() {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (!needs_repair(rank)) continue;
@@ -212,7 +215,7 @@ void MajorityLease::cancel_repairs() noexcept {
 
 bool MajorityLease::add(std::size_t rank, const std::shared_ptr<SingleLease>& replica) {
   const MutexLock lock(mutex_);
-  const auto until = quorum_end(replicas_);
+  const auto until = quorum_valid_until(replicas_);
   if (state() != State::held || Clock::now() >= until) return false;
   replicas_[rank] = replica;
   missing_since_[rank] = {};
@@ -252,8 +255,9 @@ Replicas MajorityLease::begin_release() noexcept {
   return all;
 }
 
-/// A single lost replica does not make the lease lost. It is treated as a restart of that server,
-/// whose restart guard has kept other clients out.
+/// Losing the key at a single server does not make the lease lost. That server is assumed to have
+/// restarted, and a restarted server does not count toward another client's majority until earlier
+/// leases have expired.
 Release MajorityLease::end_release(const ReplicaOutcomes& outcomes) noexcept {
   const auto count = [&](Release outcome) { return std::ranges::count(outcomes, outcome); };
   if (!was_held_at_release_ || count(Release::lost) > count(Release::released)) {

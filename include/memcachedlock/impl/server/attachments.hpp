@@ -1,4 +1,5 @@
-// Lets higher layers attach their state to a Server, which does not need to know the types.
+// Storage in which code outside server/ keeps its own per-server state (see Server::state()),
+// without Server having to know the types.
 #pragma once
 
 #include <atomic>
@@ -10,12 +11,12 @@ namespace memcachedlock::detail {
 /// object.
 ///
 /// Thread-safe and lock-free, so it also works in a forked child.
-class Attachments {
+class PerTypeStorage {
  public:
-  Attachments() = default;
-  ~Attachments() { delete first_.load(); }
-  Attachments(const Attachments&) = delete;
-  Attachments& operator=(const Attachments&) = delete;
+  PerTypeStorage() = default;
+  ~PerTypeStorage() { delete first_.load(); }
+  PerTypeStorage(const PerTypeStorage&) = delete;
+  PerTypeStorage& operator=(const PerTypeStorage&) = delete;
 
   /// Throws std::bad_alloc, but only at the first use of a type.
   template <class T>
@@ -24,25 +25,25 @@ class Attachments {
     for (;;) {
       Node* node = link->load(std::memory_order_acquire);
       if (node == nullptr) {
-        auto fresh = std::make_unique<NodeOf<T>>();
-        if (link->compare_exchange_strong(node, fresh.get())) return fresh.release()->value;
+        auto new_node = std::make_unique<TypedNode<T>>();
+        if (link->compare_exchange_strong(node, new_node.get())) return new_node.release()->value;
       }
-      if (node->type == &NodeOf<T>::type_tag) return static_cast<NodeOf<T>*>(node)->value;
+      if (node->type == &TypedNode<T>::type_tag) return static_cast<TypedNode<T>*>(node)->value;
       link = &node->next;
     }
   }
 
  private:
   struct Node {
-    explicit Node(const char* its_type) : type(its_type) {}
+    explicit Node(const char* tag) : type(tag) {}
     virtual ~Node() { delete next.load(); }
 
     const char* const type;
     std::atomic<Node*> next{nullptr};
   };
   template <class T>
-  struct NodeOf final : Node {
-    NodeOf() : Node(&type_tag) {}
+  struct TypedNode final : Node {
+    TypedNode() : Node(&type_tag) {}
 
     static inline char type_tag = 0;  // Only the address is used, as a unique tag for T.
     T value;

@@ -1,10 +1,14 @@
 // Decides whether callers that can proceed without a server stop sending requests to it
 // (PROTOCOL.md, "Circuit breaker").
 //
-// Server consults the breaker before each request, and most failures reach it through
-// Server::open_breaker(). The exception is send_to_all() in cluster/other_servers.ipp, which opens
-// it directly, even for a fail-closed caller. While the breaker is not closed, a background probe
-// contacts the server in place of the callers that skip it (cluster/server_poller.ipp).
+// A fail-open caller may run without its lock, a fail-closed caller may not, and a quorum caller
+// needs only a majority of the servers. A probe is a background request that tests whether the
+// server has recovered.
+//
+// Server consults the breaker before each request, and reports most failures through
+// Server::open_breaker(), which ignores those of fail-closed callers. Only read_all_metadata() in
+// cluster/other_servers.ipp opens the breaker directly, for any caller. While the breaker is not
+// closed, a background task sends the probes (cluster/server_poller.ipp).
 #pragma once
 
 #include <atomic>
@@ -35,13 +39,14 @@ enum class CallerKind {
 ///     silent, refusing  a good probe, if a half-open period is due      half_open
 ///     slow              a good probe                                    half_open
 ///     half_open         a good probe after the half-open period         closed
-///     any state         no failure or probe for `memory`, see open()    closed
+///     any state         no failure or probe for `auto_close_after`      closed
 ///     any state         close(), close_all()                            closed
 ///
-/// A half-open period is due if the server fails again soon after a recovery (see
-/// next_half_open_period()), or if a failure interrupted the previous half-open period. A probe is
-/// good unless a failure opened the breaker again while it ran. So a probe that fails quickly and
-/// cheaply is good too, because callers lose no time on such a server.
+/// The half-open period is a trial period in which only fail-open callers still skip the server. It
+/// is due if the server fails again soon after a recovery (see next_half_open_period()), or if a
+/// failure interrupted the previous half-open period. A probe is good unless a failure opened the
+/// breaker again while it ran. Even a probe that fails is therefore good if it fails quickly and
+/// cheaply, because callers lose no time by trying such a server.
 class CircuitBreaker {
  public:
   enum class State {
@@ -62,19 +67,22 @@ class CircuitBreaker {
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe() const noexcept;
 
-  /// `new_state` is `silent`, `refusing` or `slow`, and `slow` is ignored unless the breaker is
-  /// closed. The breaker closes by itself `memory` after the last failure or the start of the last
-  /// probe, so a server is not skipped forever if no probe runs.
-  void open(State new_state, const Error& cause, Clock::time_point now, Clock::duration memory);
-  /// Records the end of a probe, or of a successful poll. It counts as good, whatever its result,
-  /// unless open() has recorded a failure since it `began`.
+  /// Opens the breaker after a failure. `new_state` is `silent`, `refusing` or `slow`, and `slow`
+  /// is ignored unless the breaker is closed. The breaker closes by itself once `auto_close_after`
+  /// has passed since the last failure and the start of the last probe, so a server is not skipped
+  /// forever if no probe runs.
+  void open(State new_state, const Error& cause, Clock::time_point now,
+            Clock::duration auto_close_after);
+  /// Records that a background request to the server has finished, which may close the breaker. The
+  /// request counts as a sign of recovery, whatever its result, unless open() has recorded a
+  /// failure since it `began`.
   void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
   void count_response() noexcept { responses_.fetch_add(1, std::memory_order_relaxed); }
   void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
   void close() noexcept { state_.store(State::closed); }
   /// Closes this server's breaker in every client of this process. Call this when the server is
   /// known to have recovered.
-  void close_all() noexcept { ++resets_->count; }
+  void close_all() noexcept { ++close_all_calls_->count; }
 
  private:
   struct Outage {
@@ -82,22 +90,23 @@ class CircuitBreaker {
     Clock::time_point began{};
     Clock::time_point failed_at{};
     Clock::time_point probed_at{};
-    Clock::duration memory{};
+    Clock::duration auto_close_after{};
     Clock::duration half_open_period{};
-    Clock::time_point half_open_until{};  // unset until the first good probe of this outage
+    Clock::time_point half_open_until{};  // unset until a probe first shows a recovery
     // When the previous outage ended.
-    Clock::time_point last_ended = Clock::time_point::min();
-    // The value of Resets::count at the last failure.
-    unsigned resets = 0;
+    Clock::time_point previous_ended_at = Clock::time_point::min();
+    // How often close_all() had been called at the last failure. A later call closes the breaker.
+    unsigned close_all_count_at_last_failure = 0;
   };
-  struct Resets {
+  struct CloseAllCounter {
     std::atomic<unsigned> count{0};
   };
 
-  [[nodiscard]] State state_in(const Outage& outage, Clock::time_point now) const noexcept;
+  [[nodiscard]] State state_after_auto_close(const Outage& outage,
+                                             Clock::time_point now) const noexcept;
   [[nodiscard]] Clock::duration next_half_open_period(const Outage& outage) const noexcept;
 
-  const std::shared_ptr<Resets> resets_;
+  const std::shared_ptr<CloseAllCounter> close_all_calls_;
   // Atomic, so that checking a closed breaker does not take the mutex.
   mutable std::atomic<State> state_{State::closed};
   mutable ForkGuarded<Outage> outage_;

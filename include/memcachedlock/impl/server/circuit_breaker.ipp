@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 CircuitBreaker::CircuitBreaker(const std::string& server)
-    : resets_(shared_by_name<Resets>(server)) {}
+    : close_all_calls_(shared_by_name<CloseAllCounter>(server)) {}
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
@@ -18,13 +18,15 @@ bool CircuitBreaker::skips(CallerKind caller) const noexcept {
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {
-  return state_in(*outage_.lock(), now);
+  return state_after_auto_close(*outage_.lock(), now);
 }
 
-CircuitBreaker::State CircuitBreaker::state_in(const Outage& outage,
-                                               Clock::time_point now) const noexcept {
-  const bool is_forgotten = now >= std::max(outage.failed_at, outage.probed_at) + outage.memory;
-  if (is_forgotten || outage.resets != resets_->count.load()) state_.store(State::closed);
+CircuitBreaker::State CircuitBreaker::state_after_auto_close(const Outage& outage,
+                                                             Clock::time_point now) const noexcept {
+  const bool has_auto_closed =
+      now >= std::max(outage.failed_at, outage.probed_at) + outage.auto_close_after;
+  if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_calls_->count.load())
+    state_.store(State::closed);
   return state_.load();
 }
 
@@ -33,11 +35,11 @@ std::shared_ptr<const SharedFailure> CircuitBreaker::cause() const noexcept {
 }
 
 void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point now,
-                          Clock::duration memory) {
+                          Clock::duration auto_close_after) {
   assert(new_state != State::closed && new_state != State::half_open);
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(cause));
   const auto outage = outage_.lock();
-  if (state_in(*outage, now) == State::closed) {
+  if (state_after_auto_close(*outage, now) == State::closed) {
     outage->began = now;
     outage->probed_at = outage->half_open_until = {};
   } else if (new_state == State::slow) {
@@ -49,58 +51,60 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
   if (new_state == State::refusing) outage->probed_at = now;
   outage->cause.swap(failure);
   outage->failed_at = now;
-  outage->memory = memory;
-  outage->resets = resets_->count.load();
+  outage->auto_close_after = auto_close_after;
+  outage->close_all_count_at_last_failure = close_all_calls_->count.load();
   state_.store(new_state);
 }
 
 void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) noexcept {
   const auto outage = outage_.lock();
-  const State before = state_in(*outage, now);
+  const State previous_state = state_after_auto_close(*outage, now);
   outage->probed_at = began;
-  if (before == State::closed || outage->failed_at > began) return;
+  if (previous_state == State::closed || outage->failed_at > began) return;
 
   // A failure during the half-open period restarts the period but does not lengthen it.
   if (outage->half_open_until == Clock::time_point{})
     outage->half_open_period = next_half_open_period(*outage);
-  if (before != State::half_open) outage->half_open_until = now + outage->half_open_period;
+  if (previous_state != State::half_open) outage->half_open_until = now + outage->half_open_period;
   if (now < outage->half_open_until) return state_.store(State::half_open);
 
-  outage->last_ended = now;
+  outage->previous_ended_at = now;
   responses_.store(0);
   failures_.store(0);
   state_.store(State::closed);
 }
 
-/// Returns how long the breaker stays half-open, with exponential backoff for a flapping server.
-/// Each time the breaker closes on such a server, callers suffer another timeout, and locked and
-/// unlocked calls can conflict. Only failures count against a server, so one that merely has high
-/// latency is always used again.
+/// Returns how long fail-open callers keep skipping a server that seems to have recovered. The
+/// period doubles each time the server fails again soon after a recovery, because closing the
+/// breaker too early costs callers another timeout and lets calls with and without the lock
+/// overlap. A server that has high latency but does not fail gets no backoff.
 Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) const noexcept {
   constexpr milliseconds shortest{200};
   constexpr milliseconds longest{1'500};
-  // A probe cannot tell whether a slow server would keep up with the queue, so wait the maximum.
+  // The breaker opened because requests piled up at a slow server. A single probe cannot show
+  // whether the server would now keep up with the full load, so wait the maximum.
   if (state_.load() == State::slow) return longest;
 
-  // A busy client loses a packet every few seconds even on a good network, so a relapse requires a
-  // high failure rate as well as a recent outage.
+  // Back off only if the last outage was recent and the failure rate is high. A recent outage is
+  // not enough, because a busy client loses a packet every few seconds even on a good network.
   constexpr std::chrono::seconds relapse_window{3};
   constexpr unsigned responses_per_failure = 50;
   const bool fails_often =
       responses_.load() / std::max(failures_.load(), 1U) < responses_per_failure;
-  const bool is_relapse = outage.began < outage.last_ended + relapse_window && fails_often;
+  const bool is_relapse = outage.began < outage.previous_ended_at + relapse_window && fails_often;
   if (!is_relapse) return {};
 
   return std::clamp<Clock::duration>(2 * outage.half_open_period, shortest, longest);
 }
 
-/// Probes of a refusing server are infrequent, because they are as costly as its other requests.
-/// Probes in the half-open state are frequent, so that they catch every stall.
+/// Returns when to test the server again. In the `refusing` state probes are infrequent, because
+/// each repeats costly work such as a TLS handshake. In the `half_open` state they are frequent, so
+/// that even a short stall of the server is noticed.
 Clock::time_point CircuitBreaker::next_probe() const noexcept {
-  const auto last = outage_.lock()->probed_at;
+  const auto last_probe_at = outage_.lock()->probed_at;
   const State current_state = state_.load();
-  if (current_state == State::refusing) return last + milliseconds(250);
-  return last + milliseconds(current_state == State::half_open ? 20 : 50);
+  if (current_state == State::refusing) return last_probe_at + milliseconds(250);
+  return last_probe_at + milliseconds(current_state == State::half_open ? 20 : 50);
 }
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,5 @@
-// Reads the clock of one server, to which END and EXPIRY refer (PROTOCOL.md, "Expiry").
+// Reads the clock of one server, by which the expiry times of all leases and items on that server
+// are measured (PROTOCOL.md, "Expiry").
 #pragma once
 
 #include <string>
@@ -10,8 +11,9 @@
 
 namespace memcachedlock::detail {
 
-/// Takes readings on connections that were borrowed for other requests. A reading also reveals
-/// restarts and flushes, so it is passed on to RestartTracker and SeenIncarnations. Thread-safe.
+/// Reads the server's clock over a connection that the caller has already borrowed. The response (a
+/// reading) also reveals restarts and flushes, so it is passed on to RestartTracker and
+/// SeenIncarnations. Thread-safe.
 class ClockReader {
  public:
   /// Keeps references to its arguments.
@@ -22,13 +24,15 @@ class ClockReader {
   /// Returns the estimate of the server's clock, without taking a reading.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
   /// Like clock(), but first takes a reading if one is due or the connection has none yet.
-  [[nodiscard]] const ServerClock& fresh_clock(Connection& connection);
+  [[nodiscard]] const ServerClock& refreshed_clock(Connection& connection);
 
-  /// Takes a reading. If one was due, also calls detect_flush().
+  /// Reads the server's clock. If the periodic reading was due anyway, also checks whether the
+  /// server was flushed.
   ClockReading read(Connection& connection);
-  /// Takes a reading unless the connection already has one. Every Snapshot must name the server's
-  /// incarnation, which only a reading reveals.
-  void read_if_new(Connection& connection);
+  /// Reads the server's clock unless this connection has already done so. Only that response tells
+  /// which run of the memcached process (incarnation) the connection has reached, and every
+  /// Snapshot must record this so that restarts are detected.
+  void read_if_new_connection(Connection& connection);
 
  private:
   const std::string& prefix_;

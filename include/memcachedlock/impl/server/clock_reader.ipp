@@ -4,15 +4,15 @@
 
 namespace memcachedlock::detail {
 
-const ServerClock& ClockReader::fresh_clock(Connection& connection) {
+const ServerClock& ClockReader::refreshed_clock(Connection& connection) {
   if (!connection.has_read_clock() || clock_.needs_reading(Clock::now())) read(connection);
   return clock_;
 }
 
 ClockReading ClockReader::read(Connection& connection) {
-  const bool is_first = !connection.has_read_clock();
+  const bool is_new_connection = !connection.has_read_clock();
   const ClockReading reading = connection.read_clock();
-  if (is_first) incarnations_.note({connection.peer(), reading.incarnation()});
+  if (is_new_connection) incarnations_.note({connection.peer(), reading.incarnation()});
   tracker_.note_reading(reading);
 
   const bool was_due = clock_.add(reading);
@@ -20,7 +20,7 @@ ClockReading ClockReader::read(Connection& connection) {
   return reading;
 }
 
-void ClockReader::read_if_new(Connection& connection) {
+void ClockReader::read_if_new_connection(Connection& connection) {
   if (!connection.has_read_clock()) read(connection);
 }
 

@@ -16,8 +16,9 @@
 
 namespace memcachedlock::detail {
 
-/// The checks on first contact open their own connections. If every thread ran them, a busy process
-/// could overload the server so that it responds to nobody.
+/// Lets one thread initialize and check a server while the other threads wait for the result. The
+/// checks open extra connections, so if every thread of a busy process ran them, they could
+/// overload the server.
 ///
 /// Thread-safe.
 class FirstContact {
@@ -34,7 +35,7 @@ class FirstContact {
   struct Call {
     std::thread::id thread = std::this_thread::get_id();
     bool has_succeeded = false;
-    std::optional<SharedFailure> outage;
+    std::optional<SharedFailure> unavailable_error;
   };
 
   /// Returns the call that this thread must make, or null if another thread's call has succeeded.
@@ -42,11 +43,12 @@ class FirstContact {
   void end_call(const Call& call) noexcept;
 
   const std::string server_;
-  // Bounds the wait for another thread's call, which an observer can block indefinitely.
+  // Limits the wait for another thread's call, because that call may be blocked indefinitely in the
+  // application's observer callback.
   const std::chrono::milliseconds max_wait_;
   Mutex mutex_;
-  std::condition_variable_any ended_;
-  std::shared_ptr<Call> running_ MCL_GUARDED_BY(mutex_);
+  std::condition_variable_any call_ended_;
+  std::shared_ptr<Call> current_call_ MCL_GUARDED_BY(mutex_);
 };
 
 }  // namespace memcachedlock::detail

@@ -19,7 +19,8 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
   struct CallGuard {
     FirstContact& owner;
     const Call& own_call;
-    // An observer may fork during the call, and the child must not touch the parent's mutex.
+    // The application's observer callback may call fork() during the call. The child must then not
+    // touch the mutex that it inherited.
     unsigned generation = process_generation();
     ~CallGuard() {
       if (generation == process_generation()) owner.end_call(own_call);
@@ -29,32 +30,33 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
     contact();
     return call->has_succeeded = true;
   } catch (const Unavailable& error) {
-    if (error.server() == server_) call->outage = SharedFailure::of(error);
+    if (error.server() == server_) call->unavailable_error = SharedFailure::of(error);
     throw;
   }
 }
 
 std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std::string& key) {
   const MutexLock lock(mutex_);
-  while (const std::shared_ptr<const Call> other = running_) {
+  while (const std::shared_ptr<const Call> other_call = current_call_) {
     // A nested call from the same thread must not wait for itself.
-    if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();
+    if (other_call->thread == std::this_thread::get_id()) return std::make_shared<Call>();
     const auto deadline = Clock::now() + max_wait_;
-    while (running_ == other && Clock::now() < deadline) ended_.wait_until(mutex_, deadline);
-    if (running_ == other) break;
-    if (other->has_succeeded) return nullptr;
-    if (other->outage) other->outage->raise(key);
+    while (current_call_ == other_call && Clock::now() < deadline)
+      call_ended_.wait_until(mutex_, deadline);
+    if (current_call_ == other_call) break;
+    if (other_call->has_succeeded) return nullptr;
+    if (other_call->unavailable_error) other_call->unavailable_error->raise(key);
   }
   // If this call takes over from a stalled one, the other threads must now wait for this call.
-  ended_.notify_all();
-  return running_ = std::make_shared<Call>();
+  call_ended_.notify_all();
+  return current_call_ = std::make_shared<Call>();
 }
 
 void FirstContact::end_call(const Call& call) noexcept {
   const MutexLock lock(mutex_);
-  if (running_.get() != &call) return;
-  running_.reset();
-  ended_.notify_all();
+  if (current_call_.get() != &call) return;
+  current_call_.reset();
+  call_ended_.notify_all();
 }
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,5 @@
-// Detects a flush that the server metadata has survived (PROTOCOL.md, "Flushes").
+// Detects a `flush_all` that deleted the locks but not the server metadata, the item whose
+// disappearance normally reveals a flush (PROTOCOL.md, "Flushes").
 #pragma once
 
 #include <optional>
@@ -9,14 +10,14 @@
 
 namespace memcachedlock::detail {
 
-inline std::string flushes_item(const std::string& prefix) { return prefix + "^flushes"; }
+inline std::string flush_count_key(const std::string& prefix) { return prefix + "^flushes"; }
 
-inline std::optional<LegacyEpochItem> legacy_epoch_in(const std::optional<Item>& metadata) {
+inline std::optional<LegacyEpochItem> parse_legacy_epoch(const std::optional<Item>& metadata) {
   return metadata ? LegacyEpochItem::parse(metadata->value) : std::nullopt;
 }
 
-/// Updates `tracker` with the server's flush count, whether a lock was granted in this cache
-/// generation, and the longest lease of clients that run earlier library versions.
+/// Updates `tracker` with the server's flush count, whether a lock was granted since the last
+/// restart or flush, and the longest lease of clients that run earlier library versions.
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
                   RestartTracker& tracker);
 

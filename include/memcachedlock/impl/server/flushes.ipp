@@ -14,7 +14,8 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   const std::string legacy_key = Key::epoch_item(prefix);
   const std::string metadata_key = Key::server_item(prefix);
 
-  // The marker is read after the server metadata, so the marker's value is at least as recent.
+  // The marker item records whether a lock was granted since the last restart or flush. Read it
+  // after the server metadata, so that its value is at least as recent as the metadata.
   const std::string marker_key = prefix + std::string(granted_marker_name);
   const std::array<Connection::Write, 3> reads{
       {{.key = legacy_key}, {.key = metadata_key}, {.key = marker_key}}};
@@ -22,25 +23,26 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   connection.write_and_read(reads, metadata_key, snapshots);
 
   const Snapshot& found = snapshots.front();
-  const auto legacy = legacy_epoch_in(found.lock);
+  const auto legacy = parse_legacy_epoch(found.lock);
   const ServerMetadata* const metadata = metadata_in(found);
   const std::optional<Item>& marker = snapshots.back().lock;
   if (metadata != nullptr && marker && shows_grant(marker->value, metadata->id))
     tracker.note_grant(metadata->id);
 
-  // memcached's flush count includes flushes that it rejected or deferred. An executed flush
-  // deletes the item `^flushes`, which is later recreated with the new count, so that item's value
-  // is the count to trust. Unlike the metadata, the item does not survive a flush, because it is
-  // rarely read.
+  // The flush count in memcached's statistics also includes flushes that were rejected or are still
+  // pending. To count only executed flushes, use the value of the item `^flushes`. An executed
+  // flush deletes that item, and a client later recreates it with the new count. (Only items that
+  // are read during a flush can survive it, and this one is rarely read.)
   std::uint64_t flushes = reading.flushes;
   if (metadata != nullptr && RestartTracker::is_before(*metadata, flushes)) {
-    const auto flush_count_item = connection.write_and_read({.key = flushes_item(prefix)}).lock;
+    const auto flush_count_item = connection.write_and_read({.key = flush_count_key(prefix)}).lock;
     std::string_view text = flush_count_item ? flush_count_item->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
   }
 
-  // Current clients write their lease to the server metadata first, so a longer lease in the legacy
-  // item must come from an earlier library version.
+  // Earlier library versions record their longest lease only in the legacy epoch item. This version
+  // records it in the server metadata first, so a longer lease in the legacy item must come from an
+  // earlier version.
   const bool has_longer_legacy_lease =
       legacy && (metadata == nullptr || legacy->max_lease > metadata->max_lease);
   tracker.note_flushes(flushes,

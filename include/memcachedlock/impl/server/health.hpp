@@ -14,32 +14,34 @@ namespace memcachedlock::detail {
 /// Lets queued requests share one failure, and pauses background work for the server. Thread-safe.
 class ServerHealth {
  public:
-  /// Records a slow failure so that other queued requests fail with it. Does nothing unless this
-  /// thread is in a FailFastScope.
+  /// Records an error that took long to occur, such as a timeout, so that requests queued behind
+  /// the failed one throw it immediately instead of waiting as long. Does nothing unless this
+  /// thread is in a FailFastScope, which marks its requests as queued.
   void share_failure(const Error& error);
-  /// Throws the recorded failure if this thread's FailFastScope began before the failure was
-  /// recorded.
+  /// Throws the error from share_failure() if this thread's request was already queued (its
+  /// FailFastScope had begun) when that error was recorded.
   void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
-    return ended_at_.load() != Clock::time_point{};
+    return failed_at_.load() != Clock::time_point{};
   }
   /// Must be called when the server has responded.
   void clear_shared_failure() noexcept {
-    if (has_shared_failure()) ended_at_.store({});
+    if (has_shared_failure()) failed_at_.store({});
   }
 
   /// Keeps the background thread from renewing or removing entries on this server before `time`.
   void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
   [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
 
-  /// The number of calls that have run unlocked since the last grant on this server was reported.
+  /// The number of fail-open calls that have run without their lock since a successful acquire on
+  /// this server was last reported.
   std::atomic<std::size_t> unlocked_runs{0};
 
  private:
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
   // When `failure_` was recorded, or zero if there is no current failure.
-  std::atomic<Clock::time_point> ended_at_{};
+  std::atomic<Clock::time_point> failed_at_{};
   std::atomic<Clock::time_point> paused_until_{};
 };
 

@@ -10,14 +10,15 @@ std::optional<MarkerValue> parse_marker(const Snapshot& found) {
   return found.lock ? MarkerValue::parse(found.lock->value) : std::nullopt;
 }
 
-/// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. Only
-/// reads unless the server has the given `incarnation`.
-Snapshot exchange_marker(Server& server, Connection::Write write, std::string_view key,
-                         std::uint64_t incarnation = 0) {
+/// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. The
+/// write is skipped unless the connection leads to the run of memcached that `incarnation`
+/// identifies, so it never reaches a server that has restarted since.
+Snapshot write_and_read_marker(Server& server, Connection::Write write, std::string_view key,
+                               std::uint64_t incarnation = 0) {
   const std::string item = server.options().prefix + std::string(write.key);
   write.key = item;
   return server.execute(key, [&](Connection& connection) {
-    server.clock_reader().read_if_new(connection);
+    server.clock_reader().read_if_new_connection(connection);
     return connection.write_and_read(
         incarnation == connection.incarnation() ? write : Connection::Write{.key = item});
   });
@@ -30,16 +31,17 @@ void update_marker(Server& server, std::string_view key, std::string_view name,
                    const Change& change) {
   // Each failed attempt means that another client has written the marker.
   constexpr int max_tries = 16;
-  Snapshot found = exchange_marker(server, {.key = name}, key);
+  Snapshot found = write_and_read_marker(server, {.key = name}, key);
   for (int tries = 0; tries < max_tries; ++tries) {
     const std::optional<MarkerValue> next = change(parse_marker(found));
     if (!next) return;
-    found = exchange_marker(server,
-                            {.key = name,
-                             .command = found.lock ? Server::Command::cas : Server::Command::add,
-                             .value = next->encode(),
-                             .cas = found.lock ? found.lock->cas : Cas{}},
-                            key, found.incarnation);
+    found =
+        write_and_read_marker(server,
+                              {.key = name,
+                               .command = found.lock ? Server::Command::cas : Server::Command::add,
+                               .value = next->encode(),
+                               .cas = found.lock ? found.lock->cas : Cas{}},
+                              key, found.incarnation);
     // Stop on success, or if the marker is missing because a full server did not store it.
     if (found.matches_sent_value || !found.lock) return;
   }
@@ -56,7 +58,7 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
                                 .command = Server::Command::append_or_add,
                                 .log_ops = marker_entry,
                                 .value = marker_entry};
-  if (exchange_marker(server, write, key, cache_generation.incarnation).incarnation !=
+  if (write_and_read_marker(server, write, key, cache_generation.incarnation).incarnation !=
       cache_generation.incarnation)
     return false;
   server.restart_tracker().note_grant(cache_generation.metadata_id);
@@ -72,17 +74,18 @@ Key granted_key(const std::string& prefix) {
 }
 
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
-                        WriteAs role) {
+                        MarkerWriter role) {
   const MarkerValue new_value{id, static_cast<std::uint64_t>(lease.count())};
   update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& found) {
-    const bool is_needed =
-        found && found->subject == id ? found->number < new_value.number : role == WriteAs::creator;
+    const bool is_needed = found && found->subject == id ? found->number < new_value.number
+                                                         : role == MarkerWriter::creator;
     return is_needed ? std::optional(new_value) : std::nullopt;
   });
 }
 
 std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, std::uint64_t id) {
-  const auto marker = parse_marker(exchange_marker(server, {.key = earlier_marker_name}, key));
+  const auto marker =
+      parse_marker(write_and_read_marker(server, {.key = earlier_marker_name}, key));
   if (!marker || marker->subject != id) return std::nullopt;
   return milliseconds(marker->number);
 }
@@ -95,7 +98,7 @@ void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, s
 }
 
 std::optional<MarkerValue> last_unconfirmed(Server& server, std::string_view key) {
-  return parse_marker(exchange_marker(server, {.key = unconfirmed_marker_name}, key));
+  return parse_marker(write_and_read_marker(server, {.key = unconfirmed_marker_name}, key));
 }
 
 }  // namespace memcachedlock::detail

@@ -1,5 +1,6 @@
-// Reads and writes the server metadata, the item that describes each server
-// (wire/server_metadata.hpp).
+// Reads and writes the server metadata (wire/server_metadata.hpp). This item on each server stores
+// the server list, the longest lease in use, and the fencing epoch, which is the high-order part of
+// fencing tokens.
 #pragma once
 
 #include <cstddef>
@@ -26,9 +27,10 @@ using MetadataFactory = std::function<std::optional<ServerMetadata>(const ClockR
 /// it if there is none. Returns the metadata that the server has afterward. The item expires after
 /// `lifetime`, or never if that is unset.
 ///
-/// Clients that run earlier library versions use the legacy epoch item instead, so that item is
-/// raised to the same fencing epoch and longest lease. Fencing tokens therefore increase across
-/// versions, and after a restart every client waits for the leases of all versions.
+/// Earlier library versions read a separate item (the legacy epoch item) instead of the metadata,
+/// so this function also raises the fencing epoch and the longest lease in that item. Fencing
+/// tokens therefore increase across versions, and after a restart every client waits for the leases
+/// of all versions.
 Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
                         const std::optional<Cas>& replaced,
                         std::optional<std::chrono::seconds> lifetime = {});
@@ -50,7 +52,7 @@ Snapshot replace_metadata(Server& server, std::string_view key, const ServerMeta
 void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
                      const std::function<void(ServerMetadata&)>& change);
 /// Whether the comma-separated server list `list` contains `server`.
-bool names_server(std::string_view list, std::string_view server);
+bool list_contains_server(std::string_view list, std::string_view server);
 
 /// Errors quote at most this many bytes of an item that this version cannot parse.
 constexpr std::size_t max_excerpt_size = 120;

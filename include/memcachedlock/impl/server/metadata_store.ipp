@@ -22,7 +22,7 @@ void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
                          const ServerMetadata& metadata, std::optional<Item> legacy_item) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
-    const auto found = legacy_epoch_in(legacy_item);
+    const auto found = parse_legacy_epoch(legacy_item);
     if (!found ||
         (found->fencing_epoch >= metadata.fencing_epoch && found->max_lease >= metadata.max_lease))
       return;
@@ -43,7 +43,7 @@ void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
 Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
   const auto read = [&](Connection& connection) {
-    server.clock_reader().read_if_new(connection);
+    server.clock_reader().read_if_new_connection(connection);
     return connection.write_and_read({.key = metadata_key}, metadata_key);
   };
   return server.execute(key, read, limit);
@@ -54,13 +54,13 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
                         std::optional<std::chrono::seconds> lifetime) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
   const std::string legacy_key = Key::epoch_item(server.options().prefix);
-  const std::string flushes_key = flushes_item(server.options().prefix);
+  const std::string flushes_key = flush_count_key(server.options().prefix);
   bool was_written = false;
   Snapshot result = server.execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
-    // Create or read the legacy epoch item first, because new metadata takes its fencing epoch from
-    // that item.
+    // First create or read the item in which earlier library versions keep their fencing epoch,
+    // because new metadata must start from the same value.
     const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
         {{.key = legacy_key, .command = Command::add, .value = epoch, .expiry = forever},
@@ -78,7 +78,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
       connection.remove(flushes_key);
       legacy_item.reset();
     }
-    if (const auto known = legacy_epoch_in(legacy_item))
+    if (const auto known = parse_legacy_epoch(legacy_item))
       reading.legacy_fencing_epoch = known->fencing_epoch;
 
     const auto metadata = make(reading, server.clock().latest_time());
@@ -119,7 +119,7 @@ void raise_out_of_memory(const Server& server, const Key& key) {
 void raise_metadata_not_stored(Server& server, const Key& key) try {
   raise_out_of_memory(server, key);
 } catch (const ServerError& error) {
-  // Open the breaker, because otherwise every call would repeat the server's setup.
+  // Open the breaker, because otherwise every call would try to initialize the server again.
   server.open_breaker(CircuitBreaker::State::refusing, error);
   throw;
 }
@@ -157,7 +157,7 @@ void update_metadata(Server& server, const Key& key, std::optional<VersionedMeta
   }
 }
 
-bool names_server(std::string_view list, std::string_view server) {
+bool list_contains_server(std::string_view list, std::string_view server) {
   while (!list.empty()) {
     if (take_until(',', list) == server) return true;
   }
@@ -183,7 +183,7 @@ void raise_no_cas(Server& server, const Key& key) {
                                       "released safely: start memcached without -C (--disable-cas)",
                                       server.name()),
                           key.text(), server.name());
-  // Open the breaker, because otherwise every call would repeat the server's setup.
+  // Open the breaker, because otherwise every call would try to initialize the server again.
   server.open_breaker(CircuitBreaker::State::refusing, error);
   throw ServerError(error);
 }

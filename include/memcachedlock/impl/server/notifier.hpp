@@ -19,8 +19,8 @@ class Notifier {
 
   [[nodiscard]] NotificationSocket& socket() const noexcept { return socket_; }
   [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_off(); }
-  /// Notifies each holder in `record` that has not confirmed its grant, except the one with the
-  /// acquisition id `excluded_id`. `snapshot` is the read that returned the record.
+  /// Tells each holder in `record` that it now has the lock, unless it has already acknowledged
+  /// that or has the acquisition id `excluded_id`. `snapshot` is the read that returned the record.
   void notify_holders(const Record& record, const Snapshot& snapshot,
                       std::string_view excluded_id = {}) const;
   /// Reports to the socket and the observer how a waiter learned that it holds the lock.

@@ -18,11 +18,12 @@ class RequestErrors {
       : address_(address), name_(name), options_(options) {}
 
   /// Tries to find the cause of `failure`, which may involve probing the server over a separate
-  /// connection. `is_known` means that the server has responded as memcached before.
-  [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure, bool is_known) const;
-  /// Whether every retry would repeat a name lookup, TLS handshake, authentication or diagnosis.
-  /// Retrying a stopped server with a numeric address costs none of these, and that server may
-  /// recover at any moment.
+  /// connection. `has_responded_before` means that the server has responded as memcached before.
+  [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure,
+                                                       bool has_responded_before) const;
+  /// Whether every retry would repeat expensive work, namely a name lookup, TLS handshake,
+  /// authentication or diagnose(). This is false for a stopped server with a numeric address, which
+  /// refuses connections immediately and may recover at any moment.
   [[nodiscard]] bool is_costly_to_retry(const Failure& failure,
                                         const std::optional<ServiceProblem>& cause) const;
 
@@ -31,7 +32,7 @@ class RequestErrors {
   [[noreturn]] void raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
                           std::string_view key) const;
   [[noreturn]] void raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
-                                        bool is_behind_handshake) const;
+                                        bool waited_for_handshake) const;
 
  private:
   const ServerAddress& address_;

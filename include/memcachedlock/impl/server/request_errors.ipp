@@ -9,7 +9,8 @@
 
 namespace memcachedlock::detail {
 
-std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure, bool is_known) const {
+std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
+                                                      bool has_responded_before) const {
   using Kind = Failure::Kind;
   const bool is_cause_obvious = failure.kind == Kind::not_listening ||
                                 failure.kind == Kind::misconfigured ||
@@ -20,12 +21,13 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure, bo
 
   if (failure.kind == Kind::timeout) {
     // A timeout on the first request may mean that the server speaks another protocol and is
-    // waiting for more input. Skip the diagnosis in a FailFastScope, where other requests are
-    // queued behind this one.
-    const bool may_probe = failure.is_first_request && !is_known && !FailFastScope::is_active();
+    // waiting for more input. Testing for that takes time, so skip it if other requests are queued
+    // behind this one (as a FailFastScope indicates).
+    const bool may_probe =
+        failure.is_first_request && !has_responded_before && !FailFastScope::is_active();
     return may_probe ? explain_outage(address_, options_) : std::nullopt;
   }
-  if (failure.kind == Kind::bad_response || !is_known)
+  if (failure.kind == Kind::bad_response || !has_responded_before)
     return identify_service(address_, options_, options_.operation_timeout);
   return failure.kind == Kind::connection_rejected ? explain_outage(address_, options_)
                                                    : std::nullopt;
@@ -49,8 +51,8 @@ void RequestErrors::raise(const Failure& failure, const std::optional<ServicePro
 }
 
 Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
-  // A socket path may contain any character, so parsing the server list could not reject these
-  // mistakes.
+  // Point out likely typos in a Unix socket path here. The server list parser cannot reject them,
+  // because a path may contain any character.
   const std::string hint = address_.is_unix_socket() && address_.host.ends_with(":0")
                                ? "; a Unix socket has no port, so remove \":0\""
                                : stray_text_hint("its path", address_.host);
@@ -60,8 +62,8 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
 }
 
 void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
-                                        bool is_behind_handshake) const {
-  if (is_behind_handshake) {
+                                        bool waited_for_handshake) const {
+  if (waited_for_handshake) {
     throw unavailable(
         fmt::format("no response to the {} on another connection within {} ms; check whether "
                     "memcached is hung or overloaded",
@@ -80,9 +82,9 @@ bool RequestErrors::is_costly_to_retry(const Failure& failure,
   using Kind = Failure::Kind;
   if (!address_.is_unix_socket() && is_hostname(address_.host)) return true;
   if (failure.kind == Kind::not_listening || (cause && cause->is_not_listening)) return false;
-  const bool is_only_closed =
+  const bool was_connection_closed =
       failure.kind == Kind::disconnected || failure.kind == Kind::connection_rejected;
-  return !is_only_closed || cause || options_.tls;
+  return !was_connection_closed || cause || options_.tls;
 }
 
 }  // namespace memcachedlock::detail

@@ -1,15 +1,16 @@
-// What one client knows about a server's cache generations, and how long its acquires must wait in
-// a new one (PROTOCOL.md, "Rules of restarts").
+// What one client knows about a server's restarts and flushes, and how long its acquires must wait
+// after one (PROTOCOL.md, "Rules of restarts").
 //
-// The id of the server metadata identifies the generation. On the fast path, is_current() confirms
-// that nothing has changed. Otherwise Cluster writes the result of make_metadata() or corrected(),
-// and passes the metadata that it reads back to observe(). If the client knew another id, the
-// records may be gone while their holders are still working.
+// The time from one restart or flush to the next is a cache generation, which is identified by the
+// id of the server metadata. On the fast path, is_current() confirms that nothing has changed.
+// Otherwise Cluster writes the result of make_metadata() or corrected(), and passes the metadata
+// that it reads back to observe(). If the client knew another id, locks may have been erased while
+// their holders are still working.
 //
-// decide() protects those holders in two ways. The short restart pause lets running holders reclaim
-// their locks. The longer restart guard lasts as long as the acquire's own lease, and protects
-// holders that cannot reclaim. Both count from the start of the generation, which
-// estimate_generation_start() determines.
+// decide() protects those holders in two ways. The short restart pause gives running holders time
+// to restore their locks. The longer restart guard lasts as long as the acquire's own lease, and
+// protects holders that cannot restore theirs, for example because they are suspended. Both count
+// from the start of the generation, which estimate_generation_start() determines.
 #include "restart_tracker.hpp"
 
 #include <algorithm>
@@ -29,14 +30,15 @@ namespace {
 // number, and those versions only compare ids for equality.
 constexpr std::uint64_t id_magic = 0x6d63'0000;
 constexpr std::uint64_t id_magic_mask = 0xffff'0000;
-constexpr std::uint64_t flush_bits = 0xffff;
+constexpr std::uint64_t flush_count_mask = 0xffff;
 
 std::uint64_t make_metadata_id(std::uint64_t flushes) {
-  return (random_bits() & ~(id_magic_mask | flush_bits)) | id_magic | (flushes & flush_bits);
+  return (random_bits() & ~(id_magic_mask | flush_count_mask)) | id_magic |
+         (flushes & flush_count_mask);
 }
 
-bool follows_flush(std::uint64_t id) {
-  return (id & id_magic_mask) == id_magic && (id & flush_bits) != 0;
+bool was_created_after_flush(std::uint64_t id) {
+  return (id & id_magic_mask) == id_magic && (id & flush_count_mask) != 0;
 }
 
 /// Whether the server has run so long without a flush that it cannot have lost any locks recently.
@@ -44,36 +46,38 @@ bool follows_flush(std::uint64_t id) {
 /// the count.
 bool is_first_use(const ServerMetadata& metadata, std::uint64_t incarnation,
                   const ClockReading& reading, std::int64_t last_flush) {
-  const bool has_undated_flush =
-      last_flush == 0 && (reading.flushes > 0 || follows_flush(metadata.id));
-  return reading.incarnation() == incarnation && !has_undated_flush &&
-         reading.uptime - last_flush >= RestartTracker::long_uptime.count();
+  const bool has_flush_at_unknown_time =
+      last_flush == 0 && (reading.flushes > 0 || was_created_after_flush(metadata.id));
+  return reading.incarnation() == incarnation && !has_flush_at_unknown_time &&
+         reading.uptime - last_flush >= RestartTracker::min_uptime_without_pause.count();
 }
 
 }  // namespace
 
 bool RestartTracker::is_before(const ServerMetadata& metadata, std::uint64_t flushes) noexcept {
   return (metadata.id & id_magic_mask) == id_magic &&
-         (metadata.id & flush_bits) < (flushes & flush_bits);
+         (metadata.id & flush_count_mask) < (flushes & flush_count_mask);
 }
 
-/// Whether the known state is newer than `metadata`. Cache generations of one incarnation may share
-/// a fencing epoch, in which case their CAS ids order them.
-bool RestartTracker::Known::is_later_than(const ServerMetadata& metadata, std::uint64_t its_cas,
-                                          std::uint64_t its_incarnation) const {
+/// Whether this client has already seen newer metadata than `metadata`. A higher fencing epoch is
+/// newer. Metadata from before and after a flush may have the same epoch, but CAS ids keep
+/// increasing until memcached restarts, so the higher CAS id is then newer.
+bool RestartTracker::ObservedState::is_newer_than(const ServerMetadata& metadata,
+                                                  std::uint64_t metadata_cas,
+                                                  std::uint64_t metadata_incarnation) const {
   return metadata.fencing_epoch < fencing_epoch ||
          (metadata.id != id && metadata.fencing_epoch == fencing_epoch &&
-          its_incarnation == incarnation && its_cas < cas);
+          metadata_incarnation == incarnation && metadata_cas < cas);
 }
 
-RestartTracker::Known RestartTracker::known() const {
+RestartTracker::ObservedState RestartTracker::known() const {
   const MutexLock lock(atfork_mutex);
   return known_;
 }
 
 void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   const MutexLock lock(atfork_mutex);
-  Known& next = known_;
+  ObservedState& next = known_;
   next.flushes = flushes;
   next.max_lease = std::max(next.max_lease, lease);
   next.max_earlier_lease = std::max(next.max_earlier_lease, lease);
@@ -81,51 +85,54 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
 
 void RestartTracker::note_reading(const ClockReading& reading) {
   const MutexLock lock(atfork_mutex);
-  // Ignore a reading that arrives out of order, because it may come from an earlier incarnation.
+  // Ignore a reading that arrives out of order, because it may date from before a restart.
   if (reading.sent_at < reading_.sent_at) return;
   reading_ = reading;
   estimate_generation_start();
 }
 
-void RestartTracker::note_seen(const ServerMetadata& metadata) {
+void RestartTracker::note_metadata_seen(const ServerMetadata& metadata) {
   const MutexLock lock(atfork_mutex);
   if (metadata.id == known_.id) last_seen_ = Clock::now();
 }
 
 void RestartTracker::note_grant(std::uint64_t id) {
   const MutexLock lock(atfork_mutex);
-  granted_in_ = id;
+  last_granted_metadata_id_ = id;
   if (id == known_.id) known_.has_granted = true;
 }
 
 bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(atfork_mutex);
-  const Known& current = known_;
+  const ObservedState& current = known_;
   if (metadata.id == current.id) last_seen_ = Clock::now();
 
-  // Compare the incarnation too, because memcached can keep its items across a restart (-e).
+  // Also check that memcached has not restarted, because its items can survive a restart (option
+  // -e).
   const bool is_unchanged =
       metadata.id == current.id && cas == current.cas && incarnation == current.incarnation;
-  const bool covers_our_leases = std::max(lease, current.max_lease) <= metadata.max_lease;
-  return is_unchanged && covers_our_leases && !is_before(metadata, current.flushes);
+  const bool records_longest_lease = std::max(lease, current.max_lease) <= metadata.max_lease;
+  return is_unchanged && records_longest_lease && !is_before(metadata, current.flushes);
 }
 
 ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockReading& reading,
                                              std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch) const {
-  const Known before = known();
+  const ObservedState observed = known();
   ServerMetadata metadata;
   metadata.id = make_metadata_id(reading.flushes);
 
-  // CAS ids start over when the server restarts, so the fencing epoch must increase. Within one
-  // incarnation CAS ids keep increasing, so the epoch in the legacy item is still valid.
+  // A fencing token consists of the epoch and a CAS id. CAS ids start over when the server
+  // restarts, so the epoch must increase. If the epoch item of earlier library versions still
+  // exists, the server has not restarted since it was written, so its value is still valid.
   const std::uint64_t base_epoch =
       reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
-  metadata.fencing_epoch = std::max({base_epoch, before.fencing_epoch + 1, highest_peer_epoch + 2});
+  metadata.fencing_epoch =
+      std::max({base_epoch, observed.fencing_epoch + 1, highest_peer_epoch + 2});
   metadata.fencing_epoch = std::min(metadata.fencing_epoch, ServerMetadata::max_fencing_epoch);
 
-  metadata.max_lease = std::max(before.max_lease, longest);
+  metadata.max_lease = std::max(observed.max_lease, longest);
   metadata.created_at = created_at;
   return metadata;
 }
@@ -133,22 +140,23 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockRe
 std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& found,
                                                         std::uint64_t cas, milliseconds lease,
                                                         std::uint64_t incarnation) const {
-  const Known before = known();
+  const ObservedState observed = known();
   ServerMetadata next = found;
-  next.max_lease = std::max({before.max_lease, lease, found.max_lease});
+  next.max_lease = std::max({observed.max_lease, lease, found.max_lease});
 
   // Metadata that survived a flush needs a new id, or no client would notice that the locks are
   // gone.
-  if (is_before(found, before.flushes)) {
-    next.id = make_metadata_id(before.flushes);
+  if (is_before(found, observed.flushes)) {
+    next.id = make_metadata_id(observed.flushes);
     return next;
   }
 
-  // The fencing epoch is too low if the server's clock was set back before a restart, or if the
-  // metadata is older than the known one. A different cache generation must exceed the known epoch,
-  // because its CAS ids may have started over (PROTOCOL.md, "Rules of fencing tokens").
-  if (before.is_later_than(found, cas, incarnation)) {
-    next.fencing_epoch = before.fencing_epoch + (found.id != before.id ? 1 : 0);
+  // Raise a fencing epoch that is too low, because tokens would otherwise decrease. This happens if
+  // the server's clock was set back before a restart, or if the metadata is older than what this
+  // client has seen. Metadata with another id needs an epoch above the known one, because the CAS
+  // ids in its tokens may have started over (PROTOCOL.md, "Rules of fencing tokens").
+  if (observed.is_newer_than(found, cas, incarnation)) {
+    next.fencing_epoch = observed.fencing_epoch + (found.id != observed.id ? 1 : 0);
     return next;
   }
 
@@ -158,7 +166,8 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
 
 bool RestartTracker::needs_last_flush(const ServerMetadata& found) const {
   const MutexLock lock(atfork_mutex);
-  return known_.id == 0 && granted_in_ != found.id && reading_.uptime >= long_uptime.count();
+  return known_.id == 0 && last_granted_metadata_id_ != found.id &&
+         reading_.uptime >= min_uptime_without_pause.count();
 }
 
 std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found, std::uint64_t cas,
@@ -166,21 +175,23 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
   const MutexLock lock(atfork_mutex);
-  if (known_.is_later_than(found, cas, incarnation))
+  if (known_.is_newer_than(found, cas, incarnation))
     return std::nullopt;  // another thread has already observed newer metadata
 
-  std::optional<milliseconds> restart;
+  std::optional<milliseconds> lost_lease_duration;
   if (found.id != known_.id) {
     const bool knew_another = known_.id != 0;
-    if (knew_another) restart = std::max({least_window_, known_.max_lease, found.max_lease});
+    if (knew_another)
+      lost_lease_duration = std::max({least_window_, known_.max_lease, found.max_lease});
     begin_cache_generation(found.id, now);
 
-    // Without the restart pause, we could acquire a key before its holder has reclaimed it.
-    known_.expects_holders =
+    // If locks may have been erased, acquires must pause briefly. Otherwise this client could
+    // acquire a key before its holder has restored the lock.
+    known_.may_have_lost_locks =
         knew_another || !is_first_use(found, incarnation, reading_, last_flush);
   }
 
-  // Otherwise fencing tokens would decrease.
+  // A lower epoch would make fencing tokens decrease.
   assert(found.fencing_epoch >= known_.fencing_epoch);
   known_.fencing_epoch = found.fencing_epoch;
   known_.cas = cas;
@@ -188,34 +199,35 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
   known_.created_at = found.created_at;
   known_.max_lease = std::max({known_.max_lease, found.max_lease, lease});
   estimate_generation_start();
-  return restart;
+  return lost_lease_duration;
 }
 
 void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
   if (known_.id != 0) {
-    // A client that saw the previous generation only during its restart pause is treated like a new
-    // client.
-    if (last_seen_ >= end_of_pause(least_window_)) known_.follows_known_generation = true;
+    // Remember that this client has witnessed a restart or flush of a server in normal use. It does
+    // not count if the client saw the previous metadata only during the restart pause (its first
+    // 1.5 s), so such a client is still treated as new.
+    if (last_seen_ >= end_of_pause(least_window_)) known_.has_witnessed_restart = true;
     known_.previous_ids.at(known_.previous_id_count++ % known_.previous_ids.size()) =
         known_.id;  // for has_reappeared()
   }
 
   known_.id = id;
 
-  // The generation may be older, but assume that it starts now, because a guard that starts too
-  // early could end while an old lease is still running.
-  known_.began = known_.first_seen = now;
+  // The restart or flush may have happened earlier, but assume that it happened now. A wait that
+  // starts too early could end while an erased lease is still running.
+  known_.generation_start = known_.first_seen = now;
   known_.previous_last_seen = std::exchange(last_seen_, now);
 
-  known_.has_granted = granted_in_ == id;
-  known_.longest_guarded.reset();
+  known_.has_granted = last_granted_metadata_id_ == id;
+  known_.max_erased_lease.reset();
   known_.max_earlier_lease = known_.max_lease;
 }
 
-/// Moves the start of the generation back to the creation time of the metadata. If the client knew
-/// an earlier generation, this happens only if the metadata was created after that generation was
-/// last seen. Otherwise the address may now lead to another server, and the age of its metadata
-/// proves nothing.
+/// Shortens the wait after a restart or flush by counting it from when the new metadata was
+/// created, instead of from when this client first saw it. This is skipped if the new metadata
+/// already existed while the client still saw the previous one. The address then probably leads to
+/// a different server, whose metadata age does not show when the locks were lost.
 void RestartTracker::estimate_generation_start() {
   if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.created_at) return;
 
@@ -225,15 +237,16 @@ void RestartTracker::estimate_generation_start() {
   const Clock::time_point created_at =
       reading_.received_at -
       std::min(std::chrono::seconds(reading_.time - known_.created_at), max_age);
-  if (!known_.follows_known_generation || created_at - rounding > known_.previous_last_seen)
-    known_.began = std::min(known_.began, created_at);
+  if (!known_.has_witnessed_restart || created_at - rounding > known_.previous_last_seen)
+    known_.generation_start = std::min(known_.generation_start, created_at);
 }
 
-/// No holder may reclaim its lock after the first grant, so that grant ends the restart pause for
-/// all clients.
+/// Returns when the period ends in which only earlier holders may lock after a restart or flush.
+/// Once any client has been granted a new lock, those holders may no longer restore theirs, so the
+/// period is over for all clients.
 Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
-  if (!known_.expects_holders || known_.has_granted) return {};
-  return known_.began + std::min(pause, limit);
+  if (!known_.may_have_lost_locks || known_.has_granted) return {};
+  return known_.generation_start + std::min(pause, limit);
 }
 
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
@@ -244,27 +257,30 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
                       .cache_generation = {known_.incarnation, known_.id}};
   if (guard == RestartGuard::off) return admission;
 
-  // Writing `^granted` during the restart pause would stop holders from reclaiming their locks.
+  // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
+  // until the time reserved for that (the restart pause) is over.
   admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
-  admission.is_after_loss = known_.follows_known_generation || follows_flush(known_.id);
+  admission.is_after_loss = known_.has_witnessed_restart || was_created_after_flush(known_.id);
 
-  // With RestartGuard::known, a new client waits only for the restart pause, because it cannot tell
-  // a restart from the server's first start.
+  // With RestartGuard::known, only a client that used the server before the restart waits for the
+  // full lease. A new client cannot tell a restart from the server's first start, so it waits only
+  // for the short restart pause.
   admission.is_restart_pause = guard == RestartGuard::pause ||
-                               (guard == RestartGuard::known && !known_.follows_known_generation);
+                               (guard == RestartGuard::known && !known_.has_witnessed_restart);
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(least_window_);
   } else {
-    // The longest lease known when the guard first admits an acquire caps all later waits in this
-    // generation. No lease from before the generation can be longer, and without the cap an
-    // acquire with a longer lease would wait for its full length.
-    std::optional<milliseconds>& longest = known_.longest_guarded;
+    // An acquire waits for the length of its own lease, but no longer than the longest lease that
+    // can have existed before the restart or flush. That limit is fixed when the first acquire is
+    // admitted, because a longer lease that appears afterward cannot be an erased one.
+    std::optional<milliseconds>& longest = known_.max_erased_lease;
     if (longest && earlier_lease)
       longest = std::min(*longest, std::max(known_.max_earlier_lease, *earlier_lease));
 
     // The last holder of the key may have had the same lease, and may be suspended.
     const milliseconds guarded = std::min(lease, longest.value_or(lease));
-    admission.retry_at = known_.began + with_clock_drift(std::max(least_window_, guarded));
+    admission.retry_at =
+        known_.generation_start + with_clock_drift(std::max(least_window_, guarded));
     if (!longest && now >= admission.retry_at) longest = known_.max_lease;
   }
   admission.is_admitted = now >= admission.retry_at;
@@ -278,7 +294,7 @@ std::uint64_t RestartTracker::id() const {
 
 bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
-  const Known& current = known_;
+  const ObservedState& current = known_;
   return found.id != current.id && sent_at > current.first_seen &&
          std::find(current.previous_ids.begin(), current.previous_ids.end(), found.id) !=
              current.previous_ids.end();

@@ -14,11 +14,11 @@ class RoundTripTimes {
  public:
   /// Returns the duration of the last successful request.
   [[nodiscard]] Clock::duration last() const noexcept { return last_.load(relaxed); }
-  /// Returns the latency of foreground requests with short stalls filtered out. The value falls
-  /// immediately but rises only slowly.
+  /// Returns the latency of the application's requests, with short stalls filtered out. The value
+  /// falls immediately but rises only slowly.
   [[nodiscard]] Clock::duration smoothed() const noexcept { return smoothed_.load(relaxed); }
-  /// The shorter of the last two requests, which ignores a single one that also had to connect or
-  /// read the server's clock.
+  /// Returns the shorter duration of the last two requests. This filters out a single request that
+  /// was slow because it also had to connect or read the server's clock.
   [[nodiscard]] Clock::duration typical() const noexcept {
     return std::min(last(), before_last_.load(relaxed));
   }

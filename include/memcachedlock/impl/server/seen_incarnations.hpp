@@ -1,5 +1,5 @@
-// Tracks the addresses at which a client has reached a server, and which of the server's earlier
-// incarnations may still be running.
+// Tracks the memcached processes (incarnations) that a client has reached under one server name,
+// and which of them may still be running. There can be several if the host name was repointed.
 #pragma once
 
 #include <algorithm>
@@ -22,9 +22,9 @@ struct ServerIncarnation {
   friend bool operator==(const ServerIncarnation&, const ServerIncarnation&) = default;
 };
 
-/// Keeps the last 8 incarnations that are not known to have exited. An incarnation has exited if
-/// its address refuses connections or is served by another incarnation. A timeout proves nothing,
-/// because the address may only be partitioned from us.
+/// Keeps the last 8 memcached processes that are not known to have exited. A process has exited if
+/// its address refuses connections or another process responds there. A timeout proves nothing,
+/// because it may be caused by a network partition.
 ///
 /// Thread-safe.
 class SeenIncarnations {
@@ -33,62 +33,64 @@ class SeenIncarnations {
 
   void note(const ServerIncarnation& incarnation) {
     constexpr std::size_t max_tracked = 8;
-    change([&](Seen& seen) {
-      std::erase_if(seen.running, [&](const auto& candidate) {
+    update([&](History& history) {
+      std::erase_if(history.running, [&](const auto& candidate) {
         return candidate.address == incarnation.address;
       });
-      if (seen.running.size() == max_tracked) seen.running.erase(seen.running.begin());
-      seen.running.push_back(incarnation);
-      seen.last = incarnation;
+      if (history.running.size() == max_tracked) history.running.erase(history.running.begin());
+      history.running.push_back(incarnation);
+      history.last = incarnation;
     });
   }
-  void note_end(const ServerIncarnation& incarnation) {
-    change([&](Seen& seen) { std::erase(seen.running, incarnation); });
+  void note_exited(const ServerIncarnation& incarnation) {
+    update([&](History& history) { std::erase(history.running, incarnation); });
   }
 
   /// Returns the incarnation that the newest connection reached. Its address is empty if there has
   /// been no connection.
   [[nodiscard]] ServerIncarnation last() const {
-    const auto seen = known();
-    return seen ? seen->last : ServerIncarnation();
+    const auto history = current_history();
+    return history ? history->last : ServerIncarnation();
   }
   [[nodiscard]] Incarnations running() const {
-    const auto seen = known();
-    return seen ? seen->running : Incarnations();
+    const auto history = current_history();
+    return history ? history->running : Incarnations();
   }
-  /// Whether the incarnation `id` may still be running at an address other than that of last().
+  /// Whether the memcached process `id` may still be running at an address other than the one that
+  /// the newest connection reached.
   [[nodiscard]] bool may_run_elsewhere(std::uint64_t id) const {
-    const auto seen = known();
-    return seen && std::ranges::any_of(seen->running, [&](const ServerIncarnation& candidate) {
-             return candidate.id == id && candidate != seen->last;
+    const auto history = current_history();
+    return history &&
+           std::ranges::any_of(history->running, [&](const ServerIncarnation& candidate) {
+             return candidate.id == id && candidate != history->last;
            });
   }
 
  private:
-  struct Seen {
+  struct History {
     Incarnations running;
     ServerIncarnation last;
   };
 
-  std::shared_ptr<const Seen> known() const {
+  std::shared_ptr<const History> current_history() const {
     const MutexLock lock(atfork_mutex);
-    return seen_;
+    return history_;
   }
   /// Applies the change by copy-on-write, because memory must not be allocated or freed under
   /// `atfork_mutex`.
   template <class Change>
-  void change(const Change& apply) {
+  void update(const Change& apply) {
     for (;;) {
-      const auto before = known();
-      Seen copy = before ? *before : Seen();
+      const auto before = current_history();
+      History copy = before ? *before : History();
       apply(copy);
-      auto next = std::make_shared<const Seen>(std::move(copy));
+      auto next = std::make_shared<const History>(std::move(copy));
       const MutexLock lock(atfork_mutex);
-      if (seen_ == before) return seen_.swap(next);
+      if (history_ == before) return history_.swap(next);
     }
   }
 
-  std::shared_ptr<const Seen> seen_ MCL_GUARDED_BY(atfork_mutex);
+  std::shared_ptr<const History> history_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

@@ -1,6 +1,9 @@
 // Per-key statistics that this process uses as hints for choosing requests and delays. Different
 // keys may share a KeyStats object, so correctness may depend only on the functions that take an
-// `item` hash.
+// `item` hash, which detect such collisions.
+//
+// A lock's *record* is the value of its memcached item. Clients append *log operations* to it, and
+// *compact* it by rewriting it without the obsolete ones.
 #pragma once
 
 #include <atomic>
@@ -34,13 +37,14 @@ class KeyStats {
   /// Whether contention was seen within the last second.
   [[nodiscard]] bool contended() const;
   [[nodiscard]] std::size_t waiters() const;
-  /// These bracket the time during which a thread of this process requests the lock without going
-  /// through the local queue.
+  /// Call these before and after a thread of this process requests the lock from memcached
+  /// directly, without first queuing behind the process's other threads.
   void begin_request();
   void end_request();
   /// Returns whether a begin_request() within the last second is still in flight.
   [[nodiscard]] bool has_request() const;
-  /// Notes that the item (RoutedLock::item_hash()) was a lock's record when it was last read.
+  /// Notes that the memcached item with the hash `item` (RoutedLock::item_hash()) contained a lock,
+  /// rather than unrelated data, when it was last read.
   void note_record(std::size_t item);
   void forget_record();
   /// Returns whether the item held a lock record within the last second. Only then is it safe to
@@ -52,8 +56,9 @@ class KeyStats {
   [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
   /// Notes how many holders and obsolete log operations the record had when it was last read.
   void note_length(const Record& found);
-  /// Makes the next take_compaction_delay() long, so that other clients can rewrite the record and
-  /// extend the item's expiry.
+  /// Notes that the lock's memcached item is about to expire. The next acquire then backs off for
+  /// longer (take_compaction_delay()), so that another client's `cas` can succeed and extend the
+  /// item's expiry.
   void note_near_expiry();
   /// Returns whether the record had at least 8 holders within the last second (see hot_key.hpp).
   [[nodiscard]] bool has_many_holders() const;
@@ -70,15 +75,17 @@ class KeyStats {
   std::atomic<std::int64_t> deviation_us_{0};
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_list_hash_{0};
-  // The number of obsolete log operations, as a multiple of the number allowed.
-  std::atomic<std::size_t> log_excess_{0};
+  // The number of obsolete log operations in the record, divided by the number that is tolerated
+  // before the record is compacted.
+  std::atomic<std::size_t> obsolete_op_ratio_{0};
   std::atomic<std::int64_t> many_holders_at_ns_{0};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
-  // These two pack a value together with a hash of the item that it describes, to detect
-  // collisions.
-  std::atomic<std::uint64_t> room_for_{0};
-  std::atomic<std::uint64_t> known_record_{0};
+  // Each of these packs a value (the lock's capacity, or a time in milliseconds) together with a
+  // hash of the memcached item, so that a key never uses the value of another key that shares this
+  // object.
+  std::atomic<std::uint64_t> tagged_free_capacity_{0};
+  std::atomic<std::uint64_t> tagged_record_seen_at_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -25,13 +25,14 @@ bool is_recent(const std::atomic<std::int64_t>& time_ns) {
 
 /// Packs 32 bits of the item's hash and `number` into one value that can be stored atomically.
 std::uint64_t tag_with_item(std::size_t item, std::uint32_t number) {
-  constexpr unsigned half = 32;
+  constexpr unsigned half_word_bits = 32;
   // Multiplicative hashing spreads a small hash over the upper bits.
   const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;
-  return (hash >> half << half) | number;
+  return (hash >> half_word_bits << half_word_bits) | number;
 }
 
-/// Wraps around after 49 days.
+/// Returns the monotonic time in milliseconds, truncated to 32 bits, so it wraps around after 49
+/// days.
 std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000); }
 
 }  // namespace
@@ -51,10 +52,10 @@ void KeyStats::note_hold(microseconds hold) {
     return;
   }
   const microseconds deviation = std::max(std::chrono::abs(now - before.typical), microseconds(1));
-  const auto mean = [](microseconds old, microseconds added) {
+  const auto moving_average = [](microseconds old, microseconds added) {
     return old.count() == 0 ? added : (3 * old + added + microseconds(3)) / 4;
   };
-  learn({mean(before.typical, now), mean(before.deviation, deviation), 0});
+  learn({moving_average(before.typical, now), moving_average(before.deviation, deviation), 0});
 }
 
 void KeyStats::learn(const HoldStatistics& hold) {
@@ -91,42 +92,43 @@ bool KeyStats::has_request() const { return is_recent(requested_at_ns_); }
 std::size_t KeyStats::waiters() const { return waiters_.load(std::memory_order_relaxed); }
 
 void KeyStats::note_record(std::size_t item) {
-  known_record_.store(tag_with_item(item, now_ms()), std::memory_order_relaxed);
+  tagged_record_seen_at_.store(tag_with_item(item, now_ms()), std::memory_order_relaxed);
 }
 
-void KeyStats::forget_record() { known_record_.store(0, std::memory_order_relaxed); }
+void KeyStats::forget_record() { tagged_record_seen_at_.store(0, std::memory_order_relaxed); }
 
 bool KeyStats::is_known_record(std::size_t item) const {
   constexpr auto longest = std::chrono::duration_cast<std::chrono::milliseconds>(hint_lifetime);
-  const std::uint64_t known = known_record_.load(std::memory_order_relaxed);
+  const std::uint64_t known = tagged_record_seen_at_.load(std::memory_order_relaxed);
   const auto noted_at = static_cast<std::uint32_t>(known);
   return known == tag_with_item(item, noted_at) && now_ms() - noted_at < longest.count();
 }
 
 void KeyStats::note_room(std::size_t item, Capacity capacity) {
-  room_for_.store(capacity == 0 ? 0 : tag_with_item(item, capacity), std::memory_order_relaxed);
+  tagged_free_capacity_.store(capacity == 0 ? 0 : tag_with_item(item, capacity),
+                              std::memory_order_relaxed);
 }
 
 bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
-  return room_for_.load(std::memory_order_relaxed) == tag_with_item(item, capacity) &&
+  return tagged_free_capacity_.load(std::memory_order_relaxed) == tag_with_item(item, capacity) &&
          is_known_record(item);
 }
 
 void KeyStats::note_length(const Record& found) {
   constexpr std::size_t hot_key_holders = 8;
   const std::size_t obsolete = found.entries.empty() ? 0 : found.obsolete_ops();
-  log_excess_.store(obsolete / found.obsolete_ops_allowed(), std::memory_order_relaxed);
+  obsolete_op_ratio_.store(obsolete / found.obsolete_ops_allowed(), std::memory_order_relaxed);
   if (found.holders() >= hot_key_holders)
     many_holders_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
 
 bool KeyStats::has_many_holders() const { return is_recent(many_holders_at_ns_); }
 
-void KeyStats::note_near_expiry() { log_excess_.fetch_add(10, std::memory_order_relaxed); }
+void KeyStats::note_near_expiry() { obsolete_op_ratio_.fetch_add(10, std::memory_order_relaxed); }
 
 microseconds KeyStats::take_compaction_delay() {
   constexpr std::size_t max_doublings = 9;
-  const std::size_t excess = log_excess_.exchange(0, std::memory_order_relaxed);
+  const std::size_t excess = obsolete_op_ratio_.exchange(0, std::memory_order_relaxed);
   if (excess < 2) return microseconds(0);
   return random_time_below(microseconds(2'000LL << std::min(excess - 2, max_doublings)));
 }

@@ -8,7 +8,7 @@
 
 namespace memcachedlock::detail {
 
-/// How long a waiter that was granted the lock may take to confirm it.
+/// How long a waiter may take to acknowledge that it got the lock.
 constexpr std::chrono::milliseconds confirmation_grace{2'000};
 
 /// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,
@@ -17,9 +17,10 @@ constexpr bool is_short_lease(std::chrono::milliseconds lease) {
   return lease < std::chrono::seconds(3);
 }
 
-/// Returns the lifetime of an item whose only entry is the holder. The item of a provisional lease
-/// lives for the full `timeout`, so that the holder can resume the lease after a stall
-/// (PROTOCOL.md, "Rules of growing leases").
+/// Returns the TTL of a lock's memcached item when there is one holder and no waiter. This is
+/// normally the lease duration. For the short initial lease of with_zlock(), it is the full
+/// `timeout`, so that a stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules
+/// of growing leases").
 std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::milliseconds lease);
 /// Returns the lifetime of an item that has waiters. The item must outlive the lease, so that a
 /// waiter can remove the holder when the lease expires.

@@ -1,4 +1,7 @@
-// Describes a lock: its key and options, the server of its record, and the waiter that wants it.
+// Describes a lock: its key and options, the server that stores it, and the waiter that wants it.
+//
+// A lock is stored in memcached as a *record* with one *entry* per holder or waiter. A majority
+// lock consists of three *replicas*, which are ordinary locks on different servers.
 #pragma once
 
 #include <fmt/format.h>
@@ -62,14 +65,16 @@ struct LockSpec {
     return std::make_shared<const LockSpec>(cluster, Key(key), shared, type, first_lease);
   }
 
-  /// Returns whether the lock consists of replicas.
+  /// Returns whether this is a majority lock as a whole, rather than an ordinary lock or one
+  /// replica.
   [[nodiscard]] bool is_majority() const noexcept { return options.majority && !is_replica; }
-  /// Returns how many replicas a holder needs.
+  /// Returns at how many servers a client must acquire the key in order to hold the lock.
   [[nodiscard]] std::size_t quorum_size() const noexcept {
     return is_majority() ? max_replicas / 2 + 1 : 1;
   }
-  /// Returns the spec of one replica. A replica is not renewed automatically, so that a client that
-  /// is waiting for the next replica does not block others for long.
+  /// Returns the configuration for acquiring a majority lock at one of its three servers. Automatic
+  /// renewal is off, so that a client that holds the key at one server while it waits at the next
+  /// does not block others for long.
   [[nodiscard]] std::shared_ptr<const LockSpec> replica(std::size_t rank,
                                                         RestartGuard guard) const {
     LockOptions replica_options = options;
@@ -88,14 +93,16 @@ struct LockSpec {
   }
   [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
 
-  /// Returns whether the first lease is shorter than LockOptions::timeout.
+  /// Returns whether the lease starts shorter than LockOptions::timeout and is lengthened by
+  /// renewals.
   [[nodiscard]] bool grows() const noexcept { return first_lease.length < options.timeout; }
-  /// Whether a call may run without the lock, because its store protects the data.
+  /// Returns whether the application's function may run without the lock during an outage, because
+  /// its database detects conflicting writes anyway.
   [[nodiscard]] bool is_fail_open() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
-  /// Returns whether successive calls from different threads may hold the key through the same
-  /// entry.
+  /// Returns whether a thread may pass the lock to the next thread of this process without a
+  /// request, by letting it take over the same entry in memcached.
   [[nodiscard]] bool may_reuse_entry() const {
     return options.max_pending > 0 && !relies_on_lease && !has_shared_owner();
   }
@@ -118,7 +125,8 @@ struct LockSpec {
     if (options.majority) return CallerKind::quorum;
     return is_fail_open() ? CallerKind::fail_open : CallerKind::fail_closed;
   }
-  /// Returns the circuit breaker scope for requests that a caller of this lock waits for.
+  /// Returns a scope guard that tells the circuit breaker what kind of lock the current thread's
+  /// requests are for. Use it for requests that a caller is waiting for.
   [[nodiscard]] ProbingScope breaker_scope() const noexcept { return {cluster, caller()}; }
   /// Returns whether a holder of this lock may reenter it in the mode of `other` without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
@@ -130,7 +138,8 @@ struct LockSpec {
   const LockOptions options;  ///< Normalized by effective_options().
   const LockType type;
   const FirstLease first_lease;  ///< Never longer than `options.timeout`.
-  /// False for a plain with_zlock(), where a lost lease causes at worst a conflict in the store.
+  /// Whether correctness depends on the lease. False for with_zlock() with default options, where a
+  /// lost lease causes at worst a write conflict that the database detects.
   const bool relies_on_lease;
   const bool is_replica;  ///< Whether this is one replica of a majority lock.
   /// The hash of the server list as it was passed to the client. Clients that spell the same list
@@ -146,7 +155,7 @@ using SharedSpec = std::shared_ptr<const LockSpec>;
 /// A lock together with the server that stores, or may store, its record.
 class RoutedLock {
  public:
-  /// Routes the lock to its home server according to the client's current server list.
+  /// Routes the lock to the server that its key hashes to in the client's current server list.
   explicit RoutedLock(SharedSpec spec)
       : spec_(std::move(spec)),
         membership_(&spec_->cluster->membership()),
@@ -160,7 +169,7 @@ class RoutedLock {
   [[nodiscard]] Server& server() const noexcept { return *server_; }
   /// Returns the server lists that were used to choose the server.
   [[nodiscard]] const Membership& membership() const noexcept { return *membership_; }
-  /// Returns whether the client still uses membership().
+  /// Returns whether the client's server lists are unchanged since the server was chosen.
   [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
 
   /// Returns the lease duration that an acquire should write now. A short first lease must leave
@@ -233,8 +242,9 @@ class RoutedLock {
   }
 
  private:
-  /// During a server list change, returns the round trip time of the slower home server, because
-  /// the entry at one home must stay valid while the client waits for the other.
+  /// Returns the server's latest round trip time. During a server list change the key is acquired
+  /// at two servers, and this returns the slower one's time, because the lease at one server must
+  /// stay valid while the client waits for the other.
   [[nodiscard]] Clock::duration longest_round_trip() const {
     const Membership& current = spec_->cluster->membership();
     if (current.next == nullptr) return server_->round_trips().last();
@@ -259,7 +269,8 @@ struct LockRequest {
   std::chrono::milliseconds lease = lock.first_lease();
 };
 
-/// An entry in the record's queue. Its waiter may pass it on to another waiter in this process.
+/// A waiter's place in the queue in memcached. The waiter may pass it on to another waiter in this
+/// process.
 struct QueueEntry {
   RoutedLock lock;
   std::string acquisition_id;

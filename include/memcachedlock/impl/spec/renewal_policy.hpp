@@ -1,5 +1,10 @@
 // Decides how long each renewal of a lease lasts, and when renewals stop (PROTOCOL.md, "Rules of
 // growing leases").
+//
+// A *growing* lease starts shorter than LockOptions::timeout, and each renewal lengthens it. A
+// lease is *unexposed* while no application code has seen it or its fencing token. A *provisional*
+// lease is an unexposed one that started short. No code relies on it, so it may expire without
+// being lost.
 #pragma once
 
 #include <atomic>
@@ -37,17 +42,18 @@ class RenewalPolicy {
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
   /// Returns whether no application code has seen the lease or its fencing token.
   [[nodiscard]] bool is_unexposed() const noexcept { return (flags_.load() & unexposed) != 0; }
-  /// Returns whether the lease is unexposed and started out shorter than length().
+  /// Returns whether the lease started out shorter than length() and no application code has seen
+  /// it or its fencing token yet.
   [[nodiscard]] bool is_provisional() const noexcept { return (flags_.load() & provisional) != 0; }
   [[nodiscard]] bool is_provisional_and_growing() const noexcept {
     return flags_.load() == all_flags;
   }
   /// Returns whether the next holder may reuse this lease's entry, and with it the fencing token.
   [[nodiscard]] bool is_reusable() const;
-  /// Returns the time until which the lease can be resumed after its entry has expired: limit() for
-  /// a provisional lease, and a time in the past otherwise. Resuming is safe because no code relies
-  /// on a provisional lease, and an entry that is still in the record proves that no other client
-  /// has held the key.
+  /// Returns the time until which an expired lease can still be renewed: limit() for a provisional
+  /// lease, and a time in the past otherwise. Such a late renewal is safe because no application
+  /// code relies on a provisional lease, and finding the entry still in memcached proves that no
+  /// other client has held the key.
   [[nodiscard]] Clock::time_point resumable_until() const noexcept {
     // Read the limit before the flag. Otherwise another thread could call expose() and renew_for()
     // in between, and the new limit would be applied to a lease that is no longer provisional.
@@ -60,8 +66,8 @@ class RenewalPolicy {
                                       std::chrono::milliseconds remaining) const noexcept;
   /// Makes all later renewals request the full length().
   void use_full_length() noexcept;
-  /// Allows application code to rely on the lease. REQUIRES: if the lease is provisional, an
-  /// extension has succeeded since use_full_length().
+  /// Records that application code may now see the lease and rely on it. REQUIRES: if
+  /// is_provisional(), the lease has been extended successfully since use_full_length() was called.
   void expose() noexcept;
 
   /// Returns when the lease was acquired.
@@ -82,11 +88,11 @@ class RenewalPolicy {
   /// length().
   [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
   /// Recomputes limit() from the current time.
-  void restart_limit() noexcept { limit_.store(limit_from_now()); }
+  void restart_renewal_limit() noexcept { limit_.store(renewal_limit_from_now()); }
   /// Enables renewal for a reentrant acquire. Has no effect if renewal is already enabled, so the
   /// first `max_hold` wins. REQUIRES: the lease is not provisional.
   void renew_for(std::chrono::milliseconds max_hold) noexcept;
-  /// Enables renewal for a replica, up to the `limit` of its majority lease.
+  /// Enables renewal for one server's part of a majority lock, until the `limit` of the whole lock.
   void renew_until(Clock::time_point limit) noexcept;
 
  private:
@@ -96,7 +102,7 @@ class RenewalPolicy {
   static constexpr unsigned all_flags = growing | unexposed | provisional;
 
   [[nodiscard]] static unsigned initial_flags(const LockSpec& spec);
-  [[nodiscard]] Clock::time_point limit_from_now() const;
+  [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockSpec& spec_;
   const Clock::time_point since_ = Clock::now();
@@ -105,7 +111,7 @@ class RenewalPolicy {
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> length_;
   std::atomic<bool> is_renewed_;                     // Never reset to false.
-  std::atomic<std::chrono::milliseconds> max_hold_;  // 0 unless `is_renewed_`
+  std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `is_renewed_` is set.
   std::atomic<Clock::time_point> limit_;
 };
 

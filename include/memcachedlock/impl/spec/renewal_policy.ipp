@@ -42,18 +42,20 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec)
       length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
-      limit_(limit_from_now()) {
+      limit_(renewal_limit_from_now()) {
   assert(!is_provisional() || (spec.is_fail_open() && !is_renewed()));
 }
 
-// The flags
+// The growing, unexposed and provisional flags
 
 unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   if (!spec.grows()) return spec.relies_on_lease ? 0 : unexposed;
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
-/// A provisional lease is no longer reusable after use_full_length().
+/// An entry can be reused only while no application code has seen its fencing token. A provisional
+/// lease stops being reusable at use_full_length(), which is called when other code is about to
+/// rely on it.
 bool RenewalPolicy::is_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
@@ -63,8 +65,8 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaini
   if (!inner.relies_on_lease) return false;
   if (is_provisional() || is_reusable()) return true;
 
-  // A nested lock accepts an exposed lease unchanged if it is fail-open or has asked for a short
-  // first lease itself.
+  // A nested lock that is fail-open, or that has asked for a short initial lease itself, does not
+  // need a full `timeout` of protection, so it accepts the lease as it is.
   if (inner.is_fail_open() || inner.grows()) return false;
 
   // Nested fail-closed locks normally share the outermost lock's lease. However, a fail-open or
@@ -82,7 +84,7 @@ void RenewalPolicy::expose() noexcept {
   flags_.store(0);
 }
 
-// The length
+// The duration of each renewal
 
 void RenewalPolicy::lengthen(milliseconds length) noexcept {
   milliseconds before = length_.load();
@@ -100,11 +102,11 @@ milliseconds RenewalPolicy::next_length(milliseconds last) const {
   return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last}));
 }
 
-// The limit
+// The time at which renewals stop
 
-Clock::time_point RenewalPolicy::limit_from_now() const {
-  const bool only_grows = spec_.grows() && !is_renewed();
-  if (only_grows) return Clock::now() + length();
+Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
+  const bool is_renewed_only_to_grow = spec_.grows() && !is_renewed();
+  if (is_renewed_only_to_grow) return Clock::now() + length();
 
   const milliseconds max_hold = max_hold_.load();
   const auto time = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
@@ -115,7 +117,7 @@ void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
   assert(!is_provisional());
   if (is_renewed_.exchange(true)) return;
   max_hold_.store(max_hold);
-  restart_limit();
+  restart_renewal_limit();
 }
 
 void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
