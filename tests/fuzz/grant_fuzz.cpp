@@ -12,8 +12,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   using namespace memcachedlock::detail;
   constexpr std::string_view process = "0123456789abcdef0123456789abcdef";
   const std::string_view text(reinterpret_cast<const char*>(data), size);
-  const auto holder = QueueMessage::decode(text, process);
-  if (holder && (!holder->starts_with(process) || QueueMessage::encode(*holder) != text)) {
+  const auto holder = WaiterArrivedMessage::decode(text, process);
+  if (holder && (!holder->starts_with(process) || WaiterArrivedMessage::encode(*holder) != text)) {
     std::abort();
   }
   const auto message = GrantMessage::decode(text, process);

@@ -40,7 +40,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     if (!watched || watched->entries != record->entries) std::abort();
     const auto shared = ParsedLog(text).record_for("t.1");
     if (!shared || shared->entries != watched->entries ||
-        shared->was_present != watched->was_present)
+        shared->was_present_at_release != watched->was_present_at_release)
       std::abort();
   }
   (void)Record::is_of_another_version(text);

@@ -7,14 +7,14 @@ namespace memcachedlock::detail {
 namespace {
 
 /// An acquire that may wait, at a lock that is held.
-constexpr AcquireState waiting{.may_queue = true, .has_time = true};
+constexpr AcquireState waiting{.may_queue = true, .may_be_granted_before_timeout = true};
 
 TEST(NextWrites, JoinTheQueueOnce) {
   AcquireState at = waiting;
   EXPECT_EQ(next_action(at), Action::enqueue);
   at.position = 3;
   EXPECT_EQ(next_action(at), Action::nothing);
-  at.must_write = true;
+  at.needs_refresh = true;
   EXPECT_EQ(next_action(at), Action::refresh_wait);
 }
 
@@ -23,7 +23,7 @@ TEST(NextWrites, LeaveNothingOfOneThatDoesNotWait) {
   EXPECT_EQ(next_action(at), Action::nothing);
   at.position = 0;
   EXPECT_EQ(next_action(at), Action::dequeue);
-  at.must_write = true;
+  at.needs_refresh = true;
   EXPECT_EQ(next_action(at), Action::dequeue);
 }
 
@@ -33,14 +33,14 @@ TEST(NextWrites, KeepAFullQueueFull) {
   EXPECT_EQ(next_action(at), Action::nothing);
   at.position = 200;
   EXPECT_EQ(next_action(at), Action::nothing) << "it was there before";
-  at.is_new = true;
+  at.is_newly_queued = true;
   EXPECT_EQ(next_action(at), Action::dequeue);
 }
 
 TEST(NextWrites, RemoveExpiredEntriesFirst) {
   for (const bool is_queued : {false, true}) {
     AcquireState at = waiting;
-    at.has_expired = at.may_share = at.is_full = at.is_new = true;
+    at.has_expired_entries = at.may_share = at.is_full = at.is_newly_queued = true;
     if (is_queued) at.position = 0;
     EXPECT_EQ(next_action(at), Action::remove_expired);
   }
@@ -57,7 +57,7 @@ TEST(NextWrites, AreNoneWhereAnotherWakesUs) {
   at.is_held_here = true;
   EXPECT_EQ(next_action(at), Action::nothing);
   at = waiting;
-  at.has_time = false;
+  at.may_be_granted_before_timeout = false;
   EXPECT_EQ(next_action(at), Action::nothing);
 }
 

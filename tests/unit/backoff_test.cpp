@@ -49,7 +49,7 @@ TEST(Backoffs, BehindAHolderOfThisProcessAreTheInterval) {
   local.local = true;
   EXPECT_EQ(Backoff({.interval = 1s}).after(local, Clock::now()), 1s);
   const auto now = Clock::now();
-  local.poll_by = now + 200ms;  // the holder may be dead after its lease
+  local.latest_poll_time = now + 200ms;  // the holder may be dead after its lease
   EXPECT_EQ(Backoff({.interval = 1s}).after(local, now), 200ms);
 }
 
@@ -61,7 +61,7 @@ TEST(Backoffs, InTheQueueKeepToTheirBounds) {
     for (int i = 0; i < 200; ++i) {
       const auto pause = backoff.after(queued(position), now);
       EXPECT_GT(pause, 0ms);
-      EXPECT_LE(pause, position == 0 ? Clock::duration(Backoff::max_pause_of_next)
+      EXPECT_LE(pause, position == 0 ? Clock::duration(Backoff::max_pause_of_first_waiter)
                                      : Clock::duration(Backoff::max_pause_in_queue));
       now += pause;
     }
@@ -76,7 +76,7 @@ TEST(Backoffs, NotifiableWaitersPollOnlyWhenOverdue) {
     notified.notifiable = true;
     const auto turns = static_cast<int>(position + 1) * 10ms;
     const Clock::duration most =
-        position == 0 ? Backoff::max_pause_of_next : Backoff::max_pause_in_queue;
+        position == 0 ? Backoff::max_pause_of_first_waiter : Backoff::max_pause_in_queue;
     const auto first = backoff.after(notified, now);
     EXPECT_GE(first, std::min<Clock::duration>({2 * turns, most, 1s}));
     EXPECT_LE(first, std::min<Clock::duration>(most, 1s));

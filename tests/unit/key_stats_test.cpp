@@ -53,7 +53,7 @@ TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {
   constexpr std::size_t item = 7;
   KeyStats& stats = fresh();
   EXPECT_FALSE(stats.is_known_record(item));
-  stats.note_room(item, 3);
+  stats.note_free_capacity(item, 3);
   stats.note_record(item);
   EXPECT_TRUE(stats.is_known_record(item));
   EXPECT_TRUE(stats.had_room_for(item, 3));
@@ -65,11 +65,11 @@ TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {
 
 TEST(KeyStatistics, KnowWhetherAThreadAsks) {
   KeyStats& stats = fresh();
-  EXPECT_FALSE(stats.has_request());
+  EXPECT_FALSE(stats.has_request_in_flight());
   stats.begin_request();
-  EXPECT_TRUE(stats.has_request());
+  EXPECT_TRUE(stats.has_request_in_flight());
   stats.end_request();
-  EXPECT_FALSE(stats.has_request());
+  EXPECT_FALSE(stats.has_request_in_flight());
 }
 
 }  // namespace

@@ -46,16 +46,16 @@ TEST(GrantMessages, OfOthersAreNotRead) {
 }
 
 TEST(QueueMessages, AreReadByTheirReceiverAlone) {
-  const std::string text = QueueMessage::encode(process + ".0");
+  const std::string text = WaiterArrivedMessage::encode(process + ".0");
   EXPECT_EQ(text, "mcl-queue1 " + process + ".0");
-  EXPECT_EQ(QueueMessage::decode(text, process), process + ".0");
+  EXPECT_EQ(WaiterArrivedMessage::decode(text, process), process + ".0");
   for (std::size_t at = 0; at < text.size() - 2; ++at) {
     std::string other = text;
     other[at] = other[at] == 'f' ? 'e' : 'f';
-    EXPECT_FALSE(QueueMessage::decode(other, process)) << other;
-    EXPECT_FALSE(QueueMessage::decode(text.substr(0, at), process));
+    EXPECT_FALSE(WaiterArrivedMessage::decode(other, process)) << other;
+    EXPECT_FALSE(WaiterArrivedMessage::decode(text.substr(0, at), process));
   }
-  EXPECT_FALSE(QueueMessage::decode(GrantMessage::encode(process + ".0", some()), process));
+  EXPECT_FALSE(WaiterArrivedMessage::decode(GrantMessage::encode(process + ".0", some()), process));
   EXPECT_FALSE(GrantMessage::decode(text, process));
 }
 

@@ -192,7 +192,7 @@ TEST_F(RestartTrackers, AnItemFromBeforeAFlushIsMadeAnew) {
   const auto next = corrected(epoch, 1, 1s, first_start);
   ASSERT_TRUE(next);
   EXPECT_NE(next->id, epoch.id);
-  EXPECT_FALSE(tracker.is_before(*next, 1));
+  EXPECT_FALSE(tracker.predates_last_flush(*next, 1));
 }
 
 TEST_F(RestartTrackers, AChildKnowsWhatItsParentKnew) {
@@ -238,9 +238,9 @@ TEST_F(RestartTrackers, AnItemThatComesBackIsAnotherServers) {
 // the known state by moves.
 TEST_F(RestartTrackers, RecognizeLaterStatesOfAKnownItem) {
   observe({1, first_start, 1s}, 0ms, 5);
-  EXPECT_TRUE(tracker.was_never_lost(1, 6));
-  EXPECT_FALSE(tracker.was_never_lost(1, 4));  // an earlier state of the item
-  EXPECT_FALSE(tracker.was_never_lost(2, 6));
+  EXPECT_TRUE(tracker.was_modified_without_reset(1, 6));
+  EXPECT_FALSE(tracker.was_modified_without_reset(1, 4));  // an earlier state of the item
+  EXPECT_FALSE(tracker.was_modified_without_reset(2, 6));
 }
 
 TEST_F(RestartTrackers, NumbersFollowTheStartOfTheServerAndNeverFall) {

@@ -28,7 +28,7 @@ class BackgroundOperation : public Operation {
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Constructs `ticket` if this operation must wait for earlier operations on the same key to
   /// start first (see start_order.hpp).
-  virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}
+  virtual void take_start_ticket(std::optional<StartTicket>& /*ticket*/) const {}
   /// Called instead of the remaining steps when the process exits. May throw the same exceptions as
   /// step().
   virtual void finish_at_exit() = 0;

@@ -69,7 +69,7 @@ void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
 void AsyncDriver::start() {
   auto due = first_step_.due;
   if (const MutexLock lock(mutex_); operation_) {
-    operation_->take_ticket(ticket_);
+    operation_->take_start_ticket(ticket_);
     if (ticket_ && !ticket_->may_start()) due = Clock::now() + max_sleep;
   }
   try {

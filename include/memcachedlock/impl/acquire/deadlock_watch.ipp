@@ -94,7 +94,7 @@ void DeadlockWatch::send(EdgeChange change) {
   const NoCancellation no_cancellation;
   const auto breaker_scope = wanted_->breaker_scope();
   for (auto& group : by_server) {
-    for_each_chunk(group.second, Server::max_locks,
+    for_each_chunk(group.second, Server::max_locks_per_request,
                    [&](std::span<HeldLock*> chunk) { send(change, *group.first, chunk); });
   }
 }
@@ -120,7 +120,7 @@ void DeadlockWatch::send(EdgeChange change, Server& server, std::span<HeldLock* 
                       .cas = stored_cas.value_or(Cas{})});
   }
 
-  const auto found = server.exchange_items(writes, wanted_->key.text());
+  const auto found = server.write_and_read_items(writes, wanted_->key.text());
   for (std::size_t index = 0; index < locks.size(); ++index)
     locks[index]->edge_cas =
         found[index].lock ? std::optional(found[index].lock->cas) : std::nullopt;
@@ -161,13 +161,14 @@ std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
 std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
     const Key& lock, std::span<const std::string> holders) const {
   std::vector<std::string> names;
-  for (const std::string& holder : holders.first(std::min(holders.size(), Server::max_locks)))
+  for (const std::string& holder :
+       holders.first(std::min(holders.size(), Server::max_locks_per_request)))
     names.push_back(wait_edge_name(prefix(), holder));
   if (names.empty()) return std::nullopt;
 
   std::vector<Connection::Write> reads;
   for (const std::string& name : names) reads.push_back({.key = name});
-  const auto found = server_for_key(lock).exchange_items(reads, wanted_->key.text());
+  const auto found = server_for_key(lock).write_and_read_items(reads, wanted_->key.text());
 
   for (std::size_t index = 0; index < found.size(); ++index) {
     const auto edge = found[index].lock ? WaitEdge::parse(found[index].lock->value) : std::nullopt;

@@ -60,7 +60,7 @@ class JointAcquire {
                               Contender::CompactionDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread has handed the lock over,
   /// accepts that lock instead (see Contender::receive()).
-  Result try_acquire(Contender::Queueing queueing, HandedOverLock* handed_over);
+  Result try_acquire(Contender::QueueJoinPolicy queueing, HandedOverLock* handed_over);
 
   /// Returns the lock, routed to the server at which the key is acquired first.
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
@@ -100,13 +100,14 @@ class JointAcquire {
   void forget() noexcept;
 
  private:
-  Result try_acquire_at_all_servers(Contender::Queueing queueing, HandedOverLock* handed_over);
+  Result try_acquire_at_all_servers(Contender::QueueJoinPolicy queueing,
+                                    HandedOverLock* handed_over);
   /// Handles the response from the key's first server. Returns nullopt if another request must
   /// follow immediately.
   std::optional<Result> handle_result(Contender::Attempt attempt);
   std::optional<Result> try_acquire_at_second_server();
   std::optional<Result> handle_second_result(Contender::Attempt attempt);
-  std::optional<Result> try_acquire_at_first_server(Contender::Queueing queueing,
+  std::optional<Result> try_acquire_at_first_server(Contender::QueueJoinPolicy queueing,
                                                     HandedOverLock* handed_over);
   /// Restarts the acquire at `where`. If `where` is null, uses the server that stores the key
   /// according to the client's current server list.
@@ -116,7 +117,7 @@ class JointAcquire {
   const OwnerId owner_;
   const WaitContext& wait_;
   std::optional<Contender> contender_;
-  std::optional<Contender::HeldAtOneHome> first_home_;
+  std::optional<Contender::NeedsSecondServer> first_home_;
 };
 
 }  // namespace memcachedlock::detail

@@ -52,7 +52,7 @@ Contender& JointAcquire::contender() {
   return *contender_;
 }
 
-JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
+JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy queueing,
                                                HandedOverLock* handed_over) {
   try {
     return try_acquire_at_all_servers(queueing, handed_over);
@@ -71,7 +71,7 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
   }
 }
 
-JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::Queueing queueing,
+JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::QueueJoinPolicy queueing,
                                                               HandedOverLock* handed_over) {
   if (handed_over != nullptr && &handed_over->server() != &lock_.server())
     switch_to(&handed_over->server());
@@ -86,7 +86,7 @@ JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::Queuein
 }
 
 std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
-    Contender::Queueing queueing, HandedOverLock* handed_over) {
+    Contender::QueueJoinPolicy queueing, HandedOverLock* handed_over) {
   const bool is_pinned_to_server =
       handed_over != nullptr || has_prefetched_response() || is_queued();
   if (!is_pinned_to_server && !lock_.is_current()) switch_to(nullptr);
@@ -106,9 +106,9 @@ std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attem
   }
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&attempt)) return *delay;
-  if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&attempt)) {
+  if (auto* const first_home = std::get_if<Contender::NeedsSecondServer>(&attempt)) {
     first_home_ = std::move(*first_home);
-  } else if (const auto* const redirect = std::get_if<Contender::OtherHomeFirst>(&attempt)) {
+  } else if (const auto* const redirect = std::get_if<Contender::NeedsOtherServerFirst>(&attempt)) {
     switch_to(redirect->where);
   }
   return std::nullopt;
@@ -131,12 +131,13 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
   // Normally the first server's fencing token is passed on to the second server. If the server list
-  // change is already complete (`is_left_over`), the old server's token may belong to a holder
-  // whose lease has expired, so it is not passed on.
-  const FencingToken carried_token =
-      first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
-  contender.home_servers().set_first(first_home_->first.home, first_home_->floor,
-                                     {carried_token, first_home_->first.end()});
+  // change is already complete (`is_first_server_obsolete`), the old server's token may belong to a
+  // holder whose lease has expired, so it is not passed on.
+  const FencingToken carried_token = first_home_->is_first_server_obsolete
+                                         ? FencingToken{}
+                                         : first_home_->first.named_owner_token();
+  contender.home_servers().set_first_server(first_home_->first.home, first_home_->floor,
+                                            {carried_token, first_home_->first.end()});
   return handle_second_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
@@ -157,7 +158,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender
 
   const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
-  if (is_held_by_other && may_wait && !first_home_->is_left_over) {
+  if (is_held_by_other && may_wait && !first_home_->is_first_server_obsolete) {
     const auto waited = Clock::now() - first_home_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_server_pause)};
   }

@@ -130,7 +130,7 @@ class KeyAcquire : public Operation {
   void notify_contended();
   void notify_given_up(GiveUp reason, std::string_view detail = {});
   /// Warns, once per acquire, if a restart guard is delaying the lock.
-  void warn_of_guard();
+  void warn_of_restart_guard();
   /// Warns that the acquire is waiting for memcached to recover (OnUnavailable::retry).
   void warn_of_outage(const std::exception& error) const;
 

@@ -30,7 +30,7 @@ namespace {
 /// during which the lease may simply have expired.
 bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
-                                    : lost.has_ended_unexposed();
+                                    : lost.has_ended_early_while_unexposed();
 }
 
 }  // namespace
@@ -147,7 +147,7 @@ KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& hel
 
 KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<KeyLease>& held) {
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
-  const bool needs_stricter_guard = single != nullptr && single->lacks_guard_of(spec());
+  const bool needs_stricter_guard = single != nullptr && single->lacks_restart_guard_of(spec());
   const auto admission =
       needs_stricter_guard ? single->admit(spec()) : Admission{.is_admitted = true};
   const bool is_blocked = admission && !admission->is_admitted;
@@ -159,7 +159,8 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
   // Giving it up would let another writer take the key and then block on a row or mutex that the
   // enclosing function holds.
   const bool blocks_earlier_holder = is_blocked && admission->is_restart_pause &&
-                                     admission->is_after_loss && can_yield_lease(owner_, *held);
+                                     admission->is_after_restart_or_flush &&
+                                     can_yield_lease(owner_, *held);
   if (is_blocked && !blocks_earlier_holder) {
     set_guarded_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
@@ -180,7 +181,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
     return Reentry::none;
   }
 
-  if (needs_stricter_guard) single->adopt_guard();
+  if (needs_stricter_guard) single->enable_reclaim_after_restart();
   return Reentry::entered;
 }
 
@@ -270,7 +271,7 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
       holder.empty() ? "another owner" : holder);
 }
 
-void KeyAcquire::warn_of_guard() {
+void KeyAcquire::warn_of_restart_guard() {
   const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
   if (seconds_left == 0 || std::exchange(has_warned_of_guard_, true)) return;

@@ -22,7 +22,7 @@ namespace memcachedlock::detail {
 /// to wait for a lock, which would block that shared thread.
 [[noreturn]] void raise_would_deadlock(const RoutedLock& lock);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
-void raise_if_guarded(const RoutedLock& lock);
+void raise_if_blocked_by_restart_guard(const RoutedLock& lock);
 /// Reports that the wait timeout has passed. Throws RestartGuardTimeout if the restart guard is
 /// blocking the lock, and TimedOut otherwise.
 [[noreturn]] void raise_timed_out(const RoutedLock& lock);

@@ -19,7 +19,8 @@ bool has_usable_quorum(const LockSpec& spec) {
   std::size_t usable = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     const RoutedLock replica(spec.replica(rank, RestartGuard::strict));
-    if (restart_guard_left(replica).count() == 0 && !replica.server().breaker().is_silent())
+    if (restart_guard_left(replica).count() == 0 &&
+        !replica.server().breaker().is_open_after_timeout())
       ++usable;
   }
   return usable >= spec.quorum_size();
@@ -57,7 +58,7 @@ void raise_would_deadlock(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_if_guarded(const RoutedLock& lock) {
+void raise_if_blocked_by_restart_guard(const RoutedLock& lock) {
   const auto remaining_ms = restart_guard_left(lock).count();
   if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
   throw RestartGuardTimeout(
@@ -69,7 +70,7 @@ void raise_if_guarded(const RoutedLock& lock) {
 }
 
 void raise_timed_out(const RoutedLock& lock) {
-  raise_if_guarded(lock);
+  raise_if_blocked_by_restart_guard(lock);
   std::string advice = "; increase max_wait, or find the holder with `memcachedlock inspect`";
   if (const auto own_lease = find_blocking_own_lease(*lock))
     advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));

@@ -46,7 +46,7 @@ Clock::time_point extend_zlocks_of(const OwnerId& owner) {
 
   for (const auto& lease : leases) lease->renewal_policy().use_full_length();
   try_to_extend(leases);
-  return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
+  return next_extension_time(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace

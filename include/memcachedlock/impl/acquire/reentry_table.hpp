@@ -123,7 +123,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
                                              const std::shared_ptr<KeyLease>& reserved);
 /// Keeps the key reserved for the owner for `time`, after the owner has released its last hold with
 /// ReleaseMode::to_reserve. Releases the key if the reservation fails.
-void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
-                 std::chrono::milliseconds time);
+void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
+                       std::chrono::milliseconds time);
 
 }  // namespace memcachedlock::detail

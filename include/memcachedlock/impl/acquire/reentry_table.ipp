@@ -88,7 +88,8 @@ ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerI
     return {.lease = lease, .is_reserved = true};
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
-  if (!lease->spec().covers(spec)) raise_incompatible_reentry(lease->routed_lock(), spec);
+  if (!lease->spec().allows_reentry_as(spec))
+    raise_incompatible_reentry(lease->routed_lock(), spec);
   ++lease->reentry.hold_count;
   return {.lease = lease};
 }
@@ -207,7 +208,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
   std::shared_ptr<KeyLease> current;
   try {
     if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
-    if (reserved->spec().covers(wanted)) {
+    if (reserved->spec().allows_reentry_as(wanted)) {
       is_resumed = as_single_lease(*reserved).resume(wanted.options.timeout);
     } else {
       reserved->remove_now();
@@ -227,8 +228,8 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
   return current;
 }
 
-void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
-                 std::chrono::milliseconds time) {
+void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
+                       std::chrono::milliseconds time) {
   std::function<void()> forget;
   try {
     forget = [owner, weak_lease = std::weak_ptr(lease)] {

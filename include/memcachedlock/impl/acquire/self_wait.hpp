@@ -14,7 +14,7 @@
 namespace memcachedlock::detail {
 
 /// Remembers that the calling thread has acquired the lease.
-void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
+void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Returns a lease of the calling thread that may block it from acquiring `wanted`, or null. A read
 /// lock can block a second read lock, because a writer may have queued between the two. A semaphore

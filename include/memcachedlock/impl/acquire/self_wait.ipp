@@ -29,7 +29,7 @@ void for_each_other_own_lease(const LockSpec& wanted, const F& f) {
 
 /// A release cannot update this per-thread list, because it may happen in any thread. Destroyed
 /// leases are therefore pruned here whenever the list reaches its capacity.
-void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
+void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
   ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   if (leases->size() == leases->capacity()) {
@@ -102,7 +102,7 @@ void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noex
 }
 
 const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted) noexcept {
-  if (own_lease.spec().covers(wanted)) {
+  if (own_lease.spec().allows_reentry_as(wanted)) {
     return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
            "calls, unless they are separate fibers, coroutines or tasks, which would then hold the "
            "lock concurrently";

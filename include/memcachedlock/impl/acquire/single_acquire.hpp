@@ -80,7 +80,7 @@ class SingleAcquire final : public KeyAcquire {
   /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
   /// instead of sending a request.
   [[nodiscard]] bool queues_behind_other_threads();
-  [[nodiscard]] Contender::Queueing queueing() const;
+  [[nodiscard]] Contender::QueueJoinPolicy queueing() const;
   Step back_off(const Contention& contention);
   Step pause_for(Clock::duration time);
   Step wait_for_guard(const Contender::BlockedByGuard& guarded);

@@ -40,7 +40,8 @@ using std::chrono::milliseconds;
 bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
   if (wait.is_over()) return false;
-  return spec.stats.contended() || (spec.capacity == exclusive && spec.stats.has_request());
+  return spec.stats.contended() ||
+         (spec.capacity == exclusive && spec.stats.has_request_in_flight());
 }
 
 /// Creates the lease for a lock that was granted at one or two servers. Starts background renewal
@@ -191,14 +192,14 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* handed_over) {
 
   set_guarded_until({});
   if (handed_over == nullptr) has_sent_request_ = true;
-  const Contender::Queueing normal_queueing = queueing();
+  const Contender::QueueJoinPolicy normal_queueing = queueing();
   KeyStats& stats = spec().stats;
   for (;; handed_over = nullptr) {
     // Mark the request as in flight, so that threads arriving meanwhile join the local queue
     // instead of sending their own.
     if (!waiter_) stats.begin_request();
     auto result = joint_acquire_.try_acquire(
-        handed_over != nullptr ? Contender::Queueing{} : normal_queueing, handed_over);
+        handed_over != nullptr ? Contender::QueueJoinPolicy{} : normal_queueing, handed_over);
     // If the request throws, end_request() is skipped. That is harmless, because the key stops
     // counting as having a request in flight after 1 s.
     if (!waiter_) stats.end_request();
@@ -255,7 +256,7 @@ bool SingleAcquire::queues_behind_other_threads() {
 /// Decides whether the next request may join the queue in memcached. The threads in a local queue
 /// share one place there, which belongs to the thread at the front. A thread that can use the local
 /// queue must therefore reach its front before it may queue in memcached.
-Contender::Queueing SingleAcquire::queueing() const {
+Contender::QueueJoinPolicy SingleAcquire::queueing() const {
   const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
   const bool may_queue = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
@@ -309,7 +310,7 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuar
     // The replicas of a majority lock skip this, because MajorityAcquire polls all of its servers
     // itself.
     poll_restarted_server(spec().cluster, server(), guarded.until);
-    warn_of_guard();
+    warn_of_restart_guard();
   }
   return Step::wait;
 }

@@ -298,16 +298,17 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
-  detail::for_each_chunk(keys, detail::Server::max_locks, [&](std::span<const Key> chunk) {
-    detail::Server& server = cluster.server_at(address);
-    const auto snapshots = server.read_all(chunk);
-    for (std::size_t index = 0; index < chunk.size(); ++index) {
-      auto status = status_of(server, chunk[index], prefix, snapshots[index]);
-      if (!status) continue;
-      status->moves_to = second_server_name(cluster, server, chunk[index]);
-      locks.push_back(*std::move(status));
-    }
-  });
+  detail::for_each_chunk(
+      keys, detail::Server::max_locks_per_request, [&](std::span<const Key> chunk) {
+        detail::Server& server = cluster.server_at(address);
+        const auto snapshots = server.read_all(chunk);
+        for (std::size_t index = 0; index < chunk.size(); ++index) {
+          auto status = status_of(server, chunk[index], prefix, snapshots[index]);
+          if (!status) continue;
+          status->moves_to = second_server_name(cluster, server, chunk[index]);
+          locks.push_back(*std::move(status));
+        }
+      });
   std::ranges::sort(locks, {}, &LockStatus::key);
   return locks;
 }

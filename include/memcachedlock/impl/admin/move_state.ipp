@@ -59,7 +59,7 @@ bool lacks_cas(const ServerView& view) {
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
       .key = name, .command = Connection::Command::add, .value = "1", .expiry = 10};
-  const auto metadata = server.exchange_items({&probe, 1}, {}).front().lock;
+  const auto metadata = server.write_and_read_items({&probe, 1}, {}).front().lock;
   return metadata && metadata->cas.id == 0;
 }
 

@@ -69,7 +69,7 @@ bool is_later_stage(const ServerMetadata& candidate, const ServerMetadata& other
 std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> unresponsive;
   std::erase_if(servers, [&](Server* server) {
-    if (!server->breaker().is_silent()) return false;
+    if (!server->breaker().is_open_after_timeout()) return false;
     unresponsive.push_back(server);
     return true;
   });
@@ -275,7 +275,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*created_at*/) {
       // If the metadata has survived a flush, other metadata with a higher fencing epoch may have
       // been in use since. An epoch based on the current time is at least as high.
-      if (RestartTracker::is_before(metadata, reading.flushes))
+      if (RestartTracker::predates_last_flush(metadata, reading.flushes))
         highest_epoch = std::max(highest_epoch, reading.time_based_epoch());
       assert(highest_epoch >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
       metadata.fencing_epoch = highest_epoch;

@@ -111,7 +111,8 @@ class MembershipTracker {
                                             const Key& key);
   [[nodiscard]] Membership membership_during_change(const Server& server,
                                                     const ServerMetadata& metadata,
-                                                    bool was_never_lost, const Key& key);
+                                                    bool was_modified_without_reset,
+                                                    const Key& key);
   /// Throws ServersDiffer if a client with credentials would connect to a list that it was not
   /// configured with.
   void check_credentials_allow_lists(const Membership& next, const Server& server, const Key& key);

@@ -23,7 +23,7 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;
   const bool is_only_server = ours->servers().size() == 1 && ours->servers().front() == &server;
-  return is_only_server && list.has_one() && !list.self.empty();
+  return is_only_server && list.has_single_server() && !list.self.empty();
 }
 
 }  // namespace
@@ -145,9 +145,10 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
   const ServerMetadata& metadata = *versioned.parsed;
   check_server_name(server, metadata, key);
   // If the server never lost its metadata, only a server list change can have altered its list.
-  const bool was_never_lost =
-      server.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
-  if (metadata.next) return membership_during_change(server, metadata, was_never_lost, key);
+  const bool was_modified_without_reset =
+      server.restart_tracker().was_modified_without_reset(metadata.id, versioned.cas.id);
+  if (metadata.next)
+    return membership_during_change(server, metadata, was_modified_without_reset, key);
   const Membership current = membership();
   if (matches_list(current.list, metadata.list, server)) {
     const bool was_reverted =
@@ -155,9 +156,9 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
     return was_reverted ? Membership{current.list, nullptr} : current;
   }
   if (matches_list(current.next, metadata.list, server)) return {current.next, nullptr};
-  if (was_never_lost) return {&routing_of(metadata.list, server, key), nullptr};
+  if (was_modified_without_reset) return {&routing_of(metadata.list, server, key), nullptr};
   if (matches_list(configured_next_, metadata.list, server)) return {configured_next_, nullptr};
-  if (is_moved_marker(metadata)) {
+  if (is_repointed_hostname_marker(metadata)) {
     raise_servers_differ(
         server, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "
@@ -179,11 +180,12 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
 /// Implements membership_after() for metadata that contains both lists of a server list change.
 Membership MembershipTracker::membership_during_change(const Server& server,
                                                        const ServerMetadata& metadata,
-                                                       bool was_never_lost, const Key& key) {
+                                                       bool was_modified_without_reset,
+                                                       const Key& key) {
   const Membership current = membership();
   const Routing* list = find_matching(metadata.list, server);
   const Routing* const next = find_matching(*metadata.next, server);
-  if (list == nullptr && next == nullptr && !was_never_lost) {
+  if (list == nullptr && next == nullptr && !was_modified_without_reset) {
     raise_servers_differ(
         server, metadata.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
@@ -194,7 +196,8 @@ Membership MembershipTracker::membership_during_change(const Server& server,
   // Clients of a single server may call it by different names, so the stored old list may not match
   // ours textually. If the new list matches, this is the change that the client is already
   // following, so keep our version of the old list.
-  const bool is_same_change = next != nullptr && next == current.next && metadata.list.has_one();
+  const bool is_same_change =
+      next != nullptr && next == current.next && metadata.list.has_single_server();
   if (list == nullptr && is_same_change && current.list->servers().size() == 1) list = current.list;
   return {list != nullptr ? list : &routing_of(metadata.list, server, key),
           next != nullptr ? next : &routing_of(*metadata.next, server, key)};

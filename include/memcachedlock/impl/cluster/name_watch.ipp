@@ -67,7 +67,8 @@ class HostnameCheck final : public Scheduler::Task {
       return;  // It is the same server at another address.
     Server old_server(address_in_use_, options_);
     if (id_of(read_metadata(old_server, {}, limit).metadata) != known_metadata_id_) return;
-    if (new_metadata && !(new_metadata->parsed && is_moved_marker(*new_metadata->parsed))) {
+    if (new_metadata &&
+        !(new_metadata->parsed && is_repointed_hostname_marker(*new_metadata->parsed))) {
       state_->points_to_other_active_server.store(true);
       return;
     }
@@ -151,7 +152,7 @@ void check_incarnations_async(Server& server) noexcept try {
   // No thread or memory was available. The next call retries.
 }
 
-bool is_moved_marker(const ServerMetadata& metadata) {
+bool is_repointed_hostname_marker(const ServerMetadata& metadata) {
   return metadata.fencing_epoch == marker_fencing_epoch && metadata.list.self.empty();
 }
 

@@ -52,7 +52,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* e
     }
   }
   std::stable_partition(servers.begin(), servers.end(),
-                        [](Server* server) { return !server->breaker().is_silent(); });
+                        [](Server* server) { return !server->breaker().is_open_after_timeout(); });
   return servers;
 }
 
@@ -72,7 +72,8 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
   }
   in_parallel(contacted, [&](PeerResponse* response) { read_peer_metadata(*response, key); });
   for (const PeerResponse* response : contacted) {
-    if (response->from->breaker().is_silent()) CallerScope::ensure_probe(*response->from);
+    if (response->from->breaker().is_open_after_timeout())
+      CallerScope::ensure_probe(*response->from);
   }
   return responses;
 }
@@ -86,7 +87,8 @@ void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server
     const Membership before = membership_tracker.membership();
     std::vector<Server*> others = other_servers(before, &server);
     std::erase_if(others, [](Server* other) {
-      return !other->restart_tracker().has_seen_metadata() || other->breaker().is_silent();
+      return !other->restart_tracker().has_seen_metadata() ||
+             other->breaker().is_open_after_timeout();
     });
     for (const PeerResponse& response : read_all_metadata(others, key)) {
       if (!is_confirmed(response.metadata)) continue;
@@ -105,7 +107,7 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
                         const Key& key) {
   const Membership before = membership_tracker.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
-  std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
+  std::erase_if(others, [](Server* other) { return other->breaker().is_open_after_timeout(); });
   for (const PeerResponse& response : read_all_metadata(others, key)) {
     if (!is_confirmed(response.metadata)) continue;
     try {

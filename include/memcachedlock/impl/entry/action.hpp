@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 struct AcquireState {
   std::optional<std::size_t> position = {};  ///< our position in the queue, if any
   /// There are expired entries ahead of ours, and this acquire should remove them now.
-  bool has_expired = false;
+  bool has_expired_entries = false;
   bool is_free = false;    ///< the record has no entry
   bool may_share = false;  ///< the acquire can hold the lock along with the current holders
   bool is_full = false;    ///< the queue accepts no more waiters
@@ -20,11 +20,12 @@ struct AcquireState {
   /// False if our last append left the record unchanged, which means that the item is full.
   bool append_can_succeed = true;
   bool may_queue = false;  ///< the acquire may wait in the queue
-  bool has_time = false;   ///< the lock could be granted before the wait times out
-  bool is_new = false;     ///< this read is the first that shows us in the queue
+  bool may_be_granted_before_timeout =
+      false;                     ///< the lock could be granted before the wait times out
+  bool is_newly_queued = false;  ///< this read is the first that shows us in the queue
   /// Our entry or the whole item must be written again, because it would expire during the wait or
   /// the log has grown too long.
-  bool must_write = false;
+  bool needs_refresh = false;
 };
 
 /// The next write of an acquire. `refresh_wait` renews our queue entry or the record, so that
@@ -33,16 +34,16 @@ enum class Action { remove_expired, enqueue, replace_empty_record, dequeue, refr
 
 /// Chooses the next write. An acquire that may not wait leaves the queue if it finds itself there.
 constexpr Action next_action(const AcquireState& state) {
-  if (state.has_expired) return Action::remove_expired;
+  if (state.has_expired_entries) return Action::remove_expired;
   if (state.position) {
-    if (!state.may_queue || (state.is_full && state.is_new)) return Action::dequeue;
-    return state.must_write ? Action::refresh_wait : Action::nothing;
+    if (!state.may_queue || (state.is_full && state.is_newly_queued)) return Action::dequeue;
+    return state.needs_refresh ? Action::refresh_wait : Action::nothing;
   }
   if (state.is_free) return Action::replace_empty_record;
   if (!state.append_can_succeed) return Action::nothing;
   if (state.may_share) return Action::enqueue;
-  const bool joins_queue =
-      state.may_queue && state.has_time && !state.is_full && !state.is_held_here;
+  const bool joins_queue = state.may_queue && state.may_be_granted_before_timeout &&
+                           !state.is_full && !state.is_held_here;
   return joins_queue ? Action::enqueue : Action::nothing;
 }
 

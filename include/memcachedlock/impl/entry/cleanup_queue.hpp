@@ -49,7 +49,7 @@ bool can_schedule_removal(Server& server) noexcept;
 ///   exist for a single lock, and be gone before the check runs.
 /// - So many removals are pending that they would delay renewals.
 /// - The caller is an observer on a background thread, and the check could call it again.
-bool may_defer_check(const Server& server, std::size_t count) noexcept;
+bool may_defer_release_check(const Server& server, std::size_t count) noexcept;
 /// Runs remove_entry() in the calling thread during process exit, when the library's threads have
 /// stopped. Does not retry, and all calls share a time budget of 300 ms.
 void remove_entry_at_exit(const RoutedLock& lock, std::string_view acquisition_id) noexcept;

@@ -53,22 +53,23 @@ class Contender {
   };
   /// The server list is changing. The lock is now held at this server, but must be acquired at
   /// `other` too.
-  struct HeldAtOneHome {
+  struct NeedsSecondServer {
     Granted first;
     Server* other = nullptr;
-    std::uint64_t floor = 0;    ///< the minimum fencing epoch during the server list change
-    bool is_left_over = false;  ///< the new list is in effect, so only `other` is needed
+    std::uint64_t floor = 0;  ///< the minimum fencing epoch during the server list change
+    bool is_first_server_obsolete =
+        false;  ///< the new list is in effect, so only `other` is needed
   };
   /// The key must be locked at the server `where` first. If `where` is null, the caller must look
   /// up the key's server again in the client's current server list.
-  struct OtherHomeFirst {
+  struct NeedsOtherServerFirst {
     Server* where = nullptr;
   };
   /// The key had to be locked at two servers, but both names refer to the same memcached instance,
   /// so the owner already holds the key here.
   struct SameServer {};
-  using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay, HeldAtOneHome,
-                               OtherHomeFirst, SameServer>;
+  using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay,
+                               NeedsSecondServer, NeedsOtherServerFirst, SameServer>;
 
   /// `wake` is called when a grant notification arrives. It may run on any thread and must not
   /// block.
@@ -91,7 +92,7 @@ class Contender {
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
   /// The conditions under which an attempt may join the lock's queue in memcached.
-  struct Queueing {
+  struct QueueJoinPolicy {
     /// The attempt joins only if the lock may be granted before this time.
     Clock::time_point until = do_not_queue;
     /// If set, the attempt does not join while a thread of this process holds the lock, because
@@ -100,7 +101,7 @@ class Contender {
   };
   /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none
   /// after a grant notification. Throws Unavailable, ServerError, SlotsDiffer, WouldDeadlock.
-  Attempt try_acquire(Queueing queueing);
+  Attempt try_acquire(QueueJoinPolicy queueing);
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
   /// Sends the first requests for several locks at one server, in as few round trips as possible.
@@ -158,7 +159,7 @@ class Contender {
   void record_held_state(const Record& found);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
-  std::optional<Response> secure_lease(const Record& found, const Snapshot& snapshot);
+  std::optional<Response> write_if_lease_not_valid(const Record& found, const Snapshot& snapshot);
   /// Rewrites the record with our entry confirmed and its lease restarted.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
@@ -169,7 +170,8 @@ class Contender {
 
   /// Describes a record in which we don't hold the lock, for next_action().
   [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
-  void note_waiting(const Record& found, const Response& response, const AcquireState& state);
+  void record_queued_state(const Record& found, const Response& response,
+                           const AcquireState& state);
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
   void check_modes(const Record& found);
@@ -239,13 +241,13 @@ class Contender {
   // lock, it could shorten our entry's expiry time.
   bool has_unacked_request_ = false;
   // Whether the previous response showed a write of ours that makes waiters go by the stored expiry
-  // time instead of their own clocks. After a write without a response, secure_lease() needs two
-  // consecutive responses that show this.
+  // time instead of their own clocks. After a write without a response, write_if_lease_not_valid()
+  // needs two consecutive responses that show this.
   bool has_shown_unbounded_write_ = false;
   LastRead last_read_ = LastRead::none;
   std::uint64_t enqueued_at_cas_id_ =
       0;  // the CAS id of the record to which we last appended our entry
-  Queueing queueing_;
+  QueueJoinPolicy queueing_;
   RestartGuard guard_;
   bool may_pause_for_compaction_;  // the acquire may still pause once to let others compact the log
 };
@@ -257,8 +259,8 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// other server too, without waiting. Returns nothing if the key is not available there. The usual
 /// delay after a restart is skipped, because the lease at `first` already excludes other holders.
 /// Throws Unavailable, ServerError.
-std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
-                                              InheritedToken fence,
-                                              std::chrono::milliseconds lease);
+std::optional<Granted> acquire_at_second_server(RoutedLock lock, std::string label,
+                                                HomeServer first, InheritedToken fence,
+                                                std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

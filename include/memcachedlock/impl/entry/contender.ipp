@@ -91,13 +91,13 @@ void update_key_stats(const Record& found, const RoutedLock& lock,
   // the item is about to expire, new acquires pause briefly to let that `cas` succeed.
   const bool expires_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
                             found.expiry <= lock.server().clock().end_of(lock->options.timeout);
-  lock->stats.note_length(found);
+  lock->stats.note_record_size(found);
   if (expires_soon) lock->stats.note_near_expiry();
   if (!is_shared) return;
   const std::size_t others = found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
   const bool has_room = others > 0 && found.entries.size() < max_record_entries &&
                         (found.has_room_for(lock->capacity) || found.holds(acquisition_id));
-  lock->stats.note_room(lock.item_hash(), has_room ? lock->capacity : 0);
+  lock->stats.note_free_capacity(lock.item_hash(), has_room ? lock->capacity : 0);
 }
 
 /// Whether the lock may be granted before `until`. If not, the acquire polls, because joining the
@@ -113,7 +113,8 @@ bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::
 /// list), has not noticed that it got the lock, or is only a reservation. A non-exclusive holder
 /// does not count either, because other processes may hold the lock too.
 bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
-  if (!belongs_to_this_process(holder.acquisition_id) || !spec.stats.was_held_by(spec.list_hash))
+  if (!belongs_to_this_process(holder.acquisition_id) ||
+      !spec.stats.was_held_with_server_list(spec.list_hash))
     return false;
   return holder.confirmed && !holder.reserved && holder.capacity == exclusive;
 }
@@ -154,7 +155,7 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
 
 // One attempt
 
-Contender::Attempt Contender::try_acquire(Queueing queueing) {
+Contender::Attempt Contender::try_acquire(QueueJoinPolicy queueing) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
   queueing_ = queueing;
 
@@ -256,7 +257,7 @@ Contender::Attempt Contender::handle_result(Response response) {
     // response may have been delayed (PROTOCOL.md, "Rules of leases").
     if (found.holds(writer_.acquisition_id())) {
       record_held_state(found);
-      auto next = secure_lease(found, response.snapshot);
+      auto next = write_if_lease_not_valid(found, response.snapshot);
       if (!next) {
         return check_grant(response.snapshot, std::move(found), writer_.written().started,
                            writer_.lease(), GrantConfirmation::done);
@@ -334,7 +335,8 @@ void Contender::record_held_state(const Record& found) {
 /// (PROTOCOL.md, "Rules of leases"). This function checks each condition in turn, and sends a write
 /// that fixes the first one that fails. An uncontended acquire needs no such write unless its owner
 /// is named.
-std::optional<Response> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
+std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
+                                                            const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
   const EntryWriter::LastWrite& written = writer_.written();
@@ -421,7 +423,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .lease = lease,
                   .confirmed = confirmed,
                   .cohort = cohort_,
-                  .is_sufficient = placement.is_only_this_server(),
+                  .needs_no_other_server = placement.is_only_this_server(),
                   .unacked_writes = writer_.unacked_writes()};
   forget();
 
@@ -434,7 +436,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   }
 
   // Fast path: no server list change is in progress, so the key needs no other server.
-  if (granted.is_sufficient && !home_servers_.first()) return granted;
+  if (granted.needs_no_other_server && !home_servers_.first()) return granted;
   return check_if_other_server_needed(std::move(granted), now, placement);
 }
 
@@ -444,8 +446,8 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
   AcquireState at;
   at.position = found.queue_position(writer_.acquisition_id());
   if (at.position) {
-    at.is_new = !wait_.has_polled();
-    note_waiting(found, response, at);
+    at.is_newly_queued = !wait_.has_polled();
+    record_queued_state(found, response, at);
   } else {
     // Our entry is not in the record, but it may have been granted the lock and removed without our
     // noticing. Switch to a new id, so that a late notification of that grant cannot be mistaken
@@ -457,10 +459,10 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
   // the length of the queue.
   const bool defers_to_earlier_waiters = at.position || last_read_ == LastRead::full;
   expired_.find(found, writer_.acquisition_id(), defers_to_earlier_waiters);
-  at.has_expired = expired_.any();
-  if (!at.has_expired && !expired_.has_seen_expired()) check_modes(found);
+  at.has_expired_entries = expired_.any();
+  if (!at.has_expired_entries && !expired_.has_seen_expired()) check_modes(found);
   at.is_free = found.entries.empty();
-  if (at.has_expired || at.is_free) return at;
+  if (at.has_expired_entries || at.is_free) return at;
 
   at.may_share = may_hold_beside_others(found);
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
@@ -470,15 +472,15 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
   return at;
 }
 
-void Contender::note_waiting(const Record& found, const Response& response,
-                             const AcquireState& state) {
+void Contender::record_queued_state(const Record& found, const Response& response,
+                                    const AcquireState& state) {
   is_in_record_ = true;
   wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
   // The first waiter announces itself to the holder. The holder then releases with an append right
   // away, instead of trying to delete the item, and notifies the waiter.
   Server& server = routed_lock().server();
-  const bool has_become_first = state.is_new && state.position == 0U;
+  const bool has_become_first = state.is_newly_queued && state.position == 0U;
   if (has_become_first && server.notifier().is_on())
     server.notifier().socket().notify_of_waiter(found.entries.front());
 }
@@ -501,15 +503,15 @@ void Contender::fill_in_queue_state(const Record& found, AcquireState& state) {
   state.is_full = is_record_full || state.position.value_or(found.waiters()) >= max_queued_waiters;
   state.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
   state.may_queue = may_queue();
-  state.has_time =
+  state.may_be_granted_before_timeout =
       state.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
 
   // Other waiters remove an entry that has not been written for too long, so refresh ours after
   // half of that time.
   if (state.position) {
     const milliseconds refresh_period = std::min(wait_.length(), expired_.idle_timeout());
-    state.must_write = needs_rewrite(found, routed_lock()) ||
-                       Clock::now() >= writer_.written().started + refresh_period / 2;
+    state.needs_refresh = needs_rewrite(found, routed_lock()) ||
+                          Clock::now() >= writer_.written().started + refresh_period / 2;
   }
 
   if (state.is_full) {
@@ -562,7 +564,7 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
 
   const bool is_notifiable = state.position && wait_.is_notifiable();
   Contended result{contention_of(found, state, Clock::now() - response.sent_at, is_notifiable)};
-  result.contention.poll_by = expired_.next_check();
+  result.contention.latest_poll_time = expired_.next_check();
   contended_record_.emplace(std::move(found), response.snapshot.lock->cas);
   return result;
 }
@@ -705,8 +707,8 @@ std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
 void Contender::adopt_queue_entry(std::string acquisition_id) {
   forget();
   // We do not know when the other thread last wrote the entry, so our lease cannot count from that
-  // write. Recording an impossibly late expiry time forces secure_lease() to write the entry again
-  // once it holds the lock.
+  // write. Recording an impossibly late expiry time forces write_if_lease_not_valid() to write the
+  // entry again once it holds the lock.
   writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record_ = true;
   (void)wait_.begin(writer_.acquisition_id());
@@ -793,7 +795,7 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
       return std::move(granted);
     granted.remove_now();
     if (is_same) return SameServer{};
-    return OtherHomeFirst{};
+    return NeedsOtherServerFirst{};
   }
 
   // Clients lock at the old list's server first, because fencing tokens must come from the new
@@ -806,15 +808,16 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
       placement.includes_this_server || placement.next_home != nullptr || server_has_older_list;
   if (placement.current_home != nullptr && is_out_of_order) {
     granted.remove_now();
-    return OtherHomeFirst{placement.current_home};
+    return NeedsOtherServerFirst{placement.current_home};
   }
 
   if (placement.includes_this_server)
-    return HeldAtOneHome{.first = std::move(granted),
-                         .other = placement.next_home,
-                         .floor = admission.metadata->floor};
-  return HeldAtOneHome{
-      .first = std::move(granted), .other = placement.current_home, .is_left_over = true};
+    return NeedsSecondServer{.first = std::move(granted),
+                             .other = placement.next_home,
+                             .floor = admission.metadata->floor};
+  return NeedsSecondServer{.first = std::move(granted),
+                           .other = placement.current_home,
+                           .is_first_server_obsolete = true};
 }
 
 // Named owners, which several processes share (OwnerId::named())
@@ -864,7 +867,7 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> contenders) noexcept {
   bool has_response = true;
-  for_each_chunk(contenders, Server::max_locks, [&](std::span<Contender* const> chunk) {
+  for_each_chunk(contenders, Server::max_locks_per_request, [&](std::span<Contender* const> chunk) {
     try {
       prefetch_in_one_request(server, chunk);
     } catch (...) {
@@ -976,12 +979,13 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
-                                              InheritedToken fence, milliseconds lease) {
+std::optional<Granted> acquire_at_second_server(RoutedLock lock, std::string label,
+                                                HomeServer first, InheritedToken fence,
+                                                milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);
-  second.home_servers().set_first(std::move(first), 0, fence);
+  second.home_servers().set_first_server(std::move(first), 0, fence);
   second.skip_restart_guard();
   auto result = second.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);

@@ -111,7 +111,7 @@ Server::Write EntryWriter::make_enqueue_request(milliseconds length) const {
   entry.notify_address =
       std::string(address_filled_at_send);  // the temporary avoids a false g++ 12 warning
   Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
-  append_entry_op(write.log_ops, entry);
+  append_join_op(write.log_ops, entry);
   return write;
 }
 
@@ -119,7 +119,7 @@ Response EntryWriter::enqueue(milliseconds length) {
   Server::Write write = make_enqueue_request(length);
   write.incarnation = admitted_generation_.incarnation;
   write.stored = &may_have_stored_entry_;
-  write.is_sent_once = true;
+  write.is_read_on_retry = true;
   Response response = send(write);
   last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
   return response;
@@ -130,7 +130,7 @@ Response EntryWriter::enqueue_or_add(milliseconds length) {
   write.command = Server::Command::append_or_add;
   write.log_ops = make_enqueue_request(length).log_ops;
   write.wait = length;
-  write.is_sent_once = true;
+  write.is_read_on_retry = true;
   Response response = send(write);
   if (response.snapshot.matches_sent_value)
     return process_add_response(std::move(response.snapshot), response.sent_at);
@@ -147,7 +147,7 @@ Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
   // An entry that we took over from another thread stores that thread's duration, so if our lease
   // is longer, the write must not be bounded.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
-  append_lease_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
+  append_renew_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
   Response response = send_tracking_unacked(write);
   last_write_ = {.started = response.sent_at,
                  .end = response.snapshot.end,

@@ -32,7 +32,7 @@ Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + mi
 /// that entry. So the interval is at most a third of the timeout: waiters notice the grant in the
 /// first third, wait during the second, and write in the last to show that they are alive.
 milliseconds grant_poll_interval(const Entry& entry) {
-  return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_next);
+  return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }
 
 std::span<const Entry> entries_before(const Record& found, const std::string& acquisition_id) {

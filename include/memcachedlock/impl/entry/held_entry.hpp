@@ -46,13 +46,13 @@ struct Granted {
   std::chrono::milliseconds lease{0};
   bool confirmed = true;
   Cohort cohort = {};
-  bool is_sufficient = true;  ///< the lock need not be held at another server
+  bool needs_no_other_server = true;  ///< the lock need not be held at another server
   /// The number of writes to the entry that got no response and may still take effect.
   unsigned unacked_writes = 0;
 
   /// Returns the fencing token that all processes of a named owner share, or {0, 0} if there is
   /// none yet.
-  [[nodiscard]] FencingToken agreed_token() const;
+  [[nodiscard]] FencingToken named_owner_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
   /// Whether the lease is within loss_margin() of its expiry, so that a holder would immediately
   /// report it as lost.
@@ -73,7 +73,7 @@ struct HeldEntry {
   /// Whether the lock was acquired with a provisional lease (a short initial lease, see
   /// spec/renewal_policy.hpp) and the lease has now expired without a renewal. A waiter may then
   /// have removed the entry.
-  [[nodiscard]] bool has_lapsed() const {
+  [[nodiscard]] bool has_provisional_lease_expired() const {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
   /// Whether the record has no other entry.
@@ -133,7 +133,7 @@ struct HeldEntry {
   /// stored the entry before. It is 0 at other times, and again after the next renewal.
   std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
   /// Whether the entry was written again after a restart or flush.
-  bool was_sent_again MCL_GUARDED_BY(mutex) = false;
+  bool was_rewritten_after_restart MCL_GUARDED_BY(mutex) = false;
   bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:
@@ -160,9 +160,10 @@ class LockedEntries {
   const std::span<HeldEntry* const> entries_;
 };
 
-/// Removes up to Server::max_locks entries at one server in two round trips, and sets their
-/// outcomes. An entry gets no outcome if its record has other entries or the server was restarted
-/// or flushed, and the caller must then call release() for it. Throws Unavailable, ServerError.
+/// Removes up to Server::max_locks_per_request entries at one server in two round trips, and sets
+/// their outcomes. An entry gets no outcome if its record has other entries or the server was
+/// restarted or flushed, and the caller must then call release() for it. Throws Unavailable,
+/// ServerError.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes);
 

@@ -84,8 +84,8 @@ void remove_together(std::span<HeldEntry* const> entries,
 /// start over after a restart, but the fencing epoch is then higher, so tokens stay monotonic
 /// (PROTOCOL.md, "Rules of fencing tokens").
 HeldEntry::HeldEntry(Granted&& granted)
-    : fence(granted.agreed_token() ? granted.agreed_token()
-                                   : FencingToken{granted.fencing_epoch, granted.cas.id}),
+    : fence(granted.named_owner_token() ? granted.named_owner_token()
+                                        : FencingToken{granted.fencing_epoch, granted.cas.id}),
       lock(std::move(granted.lock)),
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
@@ -101,7 +101,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       unacked_writes(granted.unacked_writes),
       confirmed(granted.confirmed),
       cache_generation{granted.incarnation, home.metadata().id} {
-  lock->stats.note_holder(lock->list_hash);
+  lock->stats.note_holder_server_list(lock->list_hash);
 }
 
 Release HeldEntry::release() {
@@ -129,7 +129,7 @@ Release HeldEntry::release() {
   // report the lock as lost.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       expects_others ? RemoveBy::append : RemoveBy::deletion_first,
-                      has_lapsed() ? CacheGeneration{} : cache_generation);
+                      has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
 }
 
 bool HeldEntry::send_release() {
@@ -161,7 +161,7 @@ bool HeldEntry::may_send_release() {
 
   // If our lease has expired, another client may have taken the lock, and we need the response to
   // report that.
-  if (has_lapsed()) return false;
+  if (has_provisional_lease_expired()) return false;
 
   // If there may be a waiter, we need the response to know which waiter to notify.
   return !has_waiter() && can_detect_waiters() && !LocalQueue::has(*lock);
@@ -224,7 +224,7 @@ void release_together(std::span<HeldEntry* const> entries,
 
 // Members of Granted
 
-FencingToken Granted::agreed_token() const {
+FencingToken Granted::named_owner_token() const {
   const Entry* const entry = record.find(acquisition_id);
   return entry != nullptr ? entry->fence : FencingToken{};
 }

@@ -51,7 +51,7 @@ class HomeServers {
   /// Declares that the owner already holds the key at `first` and is now acquiring it at this
   /// server. `floor` is the minimum fencing epoch for a token issued here. If `fence` has no token,
   /// the owner gets a new one here.
-  void set_first(HomeServer first, std::uint64_t floor, InheritedToken fence);
+  void set_first_server(HomeServer first, std::uint64_t floor, InheritedToken fence);
   [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
   /// Whether this server is the same memcached instance as the server at which the key is already
   /// held. `server_metadata` is this server's metadata.

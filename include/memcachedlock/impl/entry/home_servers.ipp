@@ -4,7 +4,7 @@
 
 namespace memcachedlock::detail {
 
-void HomeServers::set_first(HomeServer first, std::uint64_t floor, InheritedToken fence) {
+void HomeServers::set_first_server(HomeServer first, std::uint64_t floor, InheritedToken fence) {
   first_ = std::move(first);
   floor_ = floor;
   fence_ = fence;

@@ -43,7 +43,9 @@ class QueueWait {
   /// Records a poll in which `found` showed our entry still waiting.
   void note(const Record& found, const Entry& our_entry, const Response& response,
             const EntryWriter::LastWrite& written);
-  [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
+  [[nodiscard]] bool has_polled() const noexcept {
+    return last_poll_sent_at_ != Clock::time_point{};
+  }
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
@@ -74,9 +76,9 @@ class QueueWait {
   const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
-  Clock::time_point enqueued_at_{};  // a time just before the entry was written
-  Clock::time_point polled_{};       // when the last poll that showed us waiting was sent
-  Clock::time_point until_{};        // other clients do not remove the entry before this time
+  Clock::time_point enqueued_at_{};        // a time just before the entry was written
+  Clock::time_point last_poll_sent_at_{};  // when the last poll that showed us waiting was sent
+  Clock::time_point until_{};              // other clients do not remove the entry before this time
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;

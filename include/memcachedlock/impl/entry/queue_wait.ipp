@@ -23,7 +23,7 @@ QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
 
 milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point enqueued_at) {
   enqueued_at_ = enqueued_at;
-  polled_ = until_ = {};
+  last_poll_sent_at_ = until_ = {};
   metadata_.reset();
   incarnation_ = 0;
   has_notify_address_ = item_outlives_grace_period_ = knows_of_grant_ = false;
@@ -39,7 +39,7 @@ milliseconds QueueWait::lengthen_for_refresh() {
 
 void QueueWait::note(const Record& found, const Entry& our_entry, const Response& response,
                      const EntryWriter::LastWrite& written) {
-  polled_ = response.sent_at;
+  last_poll_sent_at_ = response.sent_at;
   item_outlives_grace_period_ =
       found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(confirmation_grace);
   has_notify_address_ = our_entry.notify_address != "-";
@@ -68,14 +68,14 @@ std::optional<QueueWait::Lease> QueueWait::lease_from_notification(
   // is shorter than the lease computed here, other waiters could remove the entry while we rely on
   // it.
   if (our_entry.lease < longest) return std::nullopt;
-  const auto end = std::min(polled_ + longest, until_);
+  const auto end = std::min(last_poll_sent_at_ + longest, until_);
   // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
   if (end - Clock::now() < longest / 2 || !item_outlives_grace_period_ || !is_same_metadata)
     return std::nullopt;
-  Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
+  Lease lease{last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
   // CAS ids repeat after a restart, so one may be used only on a connection that was opened before
   // `sent_at`. A connection that is older than our entry proves that the server has not restarted
   // since. If the record has other entries, use the minimum time, which rules out every connection,

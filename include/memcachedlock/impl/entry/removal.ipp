@@ -94,15 +94,15 @@ class EntryRemover {
     }
 
     // The next waiter may hold the lock now, so notify it.
-    KeyStats::of(key_).note_length(*found);
+    KeyStats::of(key_).note_record_size(*found);
     server_.notifier().notify_holders(*found, snapshot);
     clean_up_record(server_, key_, *found, cas_);
 
     // The log normally shows whether our removal operation found the entry. If the operation is
     // missing from the log (after a rewrite or a flush) or was sent twice, we only know that it may
     // have removed the entry.
-    const bool shows_our_op = found->was_present.has_value();
-    if (shows_our_op && *found->was_present) return Release::released;
+    const bool shows_our_op = found->was_present_at_release.has_value();
+    if (shows_our_op && *found->was_present_at_release) return Release::released;
     if (snapshot.was_resent || !shows_our_op) may_have_removed_ = true;
     return outcome_if_gone(snapshot);
   }
@@ -110,7 +110,7 @@ class EntryRemover {
   /// Returns the log operations that remove the entry. A holder also publishes the lock's typical
   /// hold time, from which waiters derive their polling intervals.
   [[nodiscard]] std::string leave_ops() const {
-    const HoldStatistics hold = KeyStats::of(key_).after_release(record_.hold);
+    const HoldStatistics hold = KeyStats::of(key_).hold_stats_after_release(record_.hold);
     std::string log_ops;
     append_leave_op(log_ops, id_);
     if (record_.holds(id_) && hold.typical.count() != 0) append_hold_stats_op(log_ops, hold);

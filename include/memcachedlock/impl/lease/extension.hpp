@@ -27,6 +27,6 @@ class Extension final : public ServerBatches<RenewalCall> {
 
 /// Returns when to extend `lease` next: after half of its remaining time. An acquire uses this to
 /// keep the keys that it already holds while it waits for others.
-[[nodiscard]] Clock::time_point next_extension_of(const KeyLease& lease);
+[[nodiscard]] Clock::time_point next_extension_time(const KeyLease& lease);
 
 }  // namespace memcachedlock::detail

@@ -65,7 +65,7 @@ bool Extension::finish() {
 /// remaining() also reads the clock, so it is called in a separate statement. Within one
 /// expression, the order of the two reads would depend on the compiler, and a simulator seed would
 /// not reproduce the same run everywhere.
-Clock::time_point next_extension_of(const KeyLease& lease) {
+Clock::time_point next_extension_time(const KeyLease& lease) {
   constexpr std::chrono::milliseconds min_delay{5};
   const auto delay = std::max(lease.remaining() / 2, min_delay);
   return Clock::now() + delay;

@@ -40,12 +40,12 @@ bool has_reached_hand_over_limit(const Cohort& cohort) {
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   if (has_reached_hand_over_limit(cohort) && own.record.waiters() != 0) return false;
-  const RoutedLock& theirs = next.lock_request().lock;
-  if (theirs.server().name() != own.lock.server().name()) return false;
+  const RoutedLock& waiter_lock = next.lock_request().lock;
+  if (waiter_lock.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
   if (own.record.entries.size() == 1) return true;
   const Capacity capacity = own.lock->capacity;
-  if (capacity == unlimited || theirs->capacity != capacity) return false;
+  if (capacity == unlimited || waiter_lock->capacity != capacity) return false;
   return own.record.find(own.acquisition_id)->owner() == "-" &&
          !next.lock_request().owner.is_named();
 }
@@ -64,23 +64,24 @@ bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next,
 
   // The server list and restart checks for this entry were made with the holder's client and
   // `timeout`, so the next thread must use the same client and `timeout`.
-  const RoutedLock& theirs = next.lock_request().lock;
-  const bool is_alike = theirs->may_reuse_entry() && theirs->cluster == own.lock->cluster &&
-                        theirs->options.timeout == own.lock->options.timeout;
+  const RoutedLock& waiter_lock = next.lock_request().lock;
+  const bool has_same_settings = waiter_lock->may_reuse_entry() &&
+                                 waiter_lock->cluster == own.lock->cluster &&
+                                 waiter_lock->options.timeout == own.lock->options.timeout;
   const bool has_time_to_renew = own.until.load() - Clock::now() >= next.lock_request().lease / 2;
-  return is_alike && has_time_to_renew && own.lock.is_current();
+  return has_same_settings && has_time_to_renew && own.lock.is_current();
 }
 
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
 /// inherits only the remaining lease time. Setting `confirmed` to false triggers an early
 /// background renewal, which gives the thread a full lease if it holds the lock for long.
-Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& theirs, const Cohort& cohort)
-    MCL_REQUIRES(own.mutex) {
+Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& waiter_lock,
+                              const Cohort& cohort) MCL_REQUIRES(own.mutex) {
   Handoff handoff;
-  handoff.server = &theirs.server();
+  handoff.server = &waiter_lock.server();
   handoff.acquisition_id = own.acquisition_id;
   handoff.reused =
-      std::make_shared<Granted>(Granted{.lock = theirs,
+      std::make_shared<Granted>(Granted{.lock = waiter_lock,
                                         .acquisition_id = own.acquisition_id,
                                         .record = own.record,
                                         .cas = own.cas,
@@ -100,7 +101,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
                       const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
   assert(own.record.holds(own.acquisition_id));
   Server& server = own.lock.server();
-  const HoldStatistics hold = own.lock->stats.after_release(own.record.hold);
+  const HoldStatistics hold = own.lock->stats.hold_stats_after_release(own.record.hold);
   Handoff handoff;
   handoff.server = &lock_request.lock.server();
   handoff.acquisition_id = acquisition_id;
@@ -139,7 +140,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
   // Do not hand over a lock that was restored after a restart or flush. Other holders may still be
   // restoring theirs, and would take the next thread's entry as a sign that a new client has
   // acquired the lock.
-  if (own.was_sent_again) return false;
+  if (own.was_rewritten_after_restart) return false;
   auto next = LocalQueue::claim(*own.lock);
   if (!next) return false;
 

@@ -77,7 +77,7 @@ bool JointEntries::is_held_at(const Server& server) {
 }
 
 RenewedEntry& JointEntries::add(Granted&& granted) {
-  const bool is_sufficient = granted.is_sufficient;
+  const bool needs_no_other_server = granted.needs_no_other_server;
   auto new_entry =
       std::make_unique<RenewedEntry>(lease_, static_cast<Siblings&>(*this), std::move(granted));
   RenewedEntry& added = *new_entry;
@@ -88,7 +88,7 @@ RenewedEntry& JointEntries::add(Granted&& granted) {
     last->append(std::move(new_entry));
     if (first_.own.may_reclaim.load()) added.own.may_reclaim.store(true);
   }
-  if (is_sufficient) drop_entries_except(added);
+  if (needs_no_other_server) drop_entries_except(added);
   return added;
 }
 
@@ -216,8 +216,8 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
   auto second_grant =
-      acquire_at_second_home(RoutedLock(lock.spec(), other), std::move(label), existing.own.home,
-                             {fence, existing.own.until.load()}, lease_length);
+      acquire_at_second_server(RoutedLock(lock.spec(), other), std::move(label), existing.own.home,
+                               {fence, existing.own.until.load()}, lease_length);
   if (!second_grant) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
@@ -227,8 +227,9 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
 
   // If the entry at the old server has expired, another client may have held the key since.
   // Renewing that entry would normally reveal this, but not once the server list change is complete
-  // (`is_sufficient`), because other clients then no longer write to the old server.
-  const bool may_have_been_overtaken = second_grant->is_sufficient && existing.own.has_lapsed();
+  // (`needs_no_other_server`), because other clients then no longer write to the old server.
+  const bool may_have_been_overtaken =
+      second_grant->needs_no_other_server && existing.own.has_provisional_lease_expired();
   if (!is_still_valid() || may_have_been_overtaken) return second_grant->remove_async();
 
   RenewedEntry& added = add(*std::move(second_grant));
@@ -340,7 +341,7 @@ bool JointEntries::renew_at(RenewedEntry& renewed_entry, milliseconds length, Re
     std::unique_lock guard(renewed_entry.own.mutex);
     if (kind == RenewalKind::lease) length = lease_.next_lease_length();
     Renewal renewal{&renewed_entry, LeaseRenewal(renewed_entry.own, length, kind)};
-    renew_together({&renewal}, Server::no_limit, max_tries);
+    renew_in_shared_round_trips({&renewal}, Server::no_limit, max_tries);
     guard.unlock();
 
     if (!renewed_entry.own.is_needed.load()) return true;

@@ -126,7 +126,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether a lease that no application code has seen ended early, for one of two reasons.
   /// Either its short initial duration ran out while a full-length lease would still be valid, or a
   /// nested acquire gave the lease up in order to wait.
-  [[nodiscard]] bool has_ended_unexposed() const;
+  [[nodiscard]] bool has_ended_early_while_unexposed() const;
 
   /// Starts renewing the lease in the background. If the lease needs no renewals, this only
   /// acknowledges to memcached that the waiter got the lock. Throws std::system_error if a thread

@@ -85,7 +85,7 @@ class LeaseRenewal {
   // that request was only a read.
   std::uint64_t written_count_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
-  std::optional<Clock::time_point> began_;
+  std::optional<Clock::time_point> first_sent_at_;
   Clock::time_point partial_renewal_end_{};
 };
 

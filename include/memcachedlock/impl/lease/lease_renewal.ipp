@@ -25,7 +25,7 @@ Server::Write LeaseRenewal::next() {
   // Waiters restart their timer for this lease when they see the entry's renewal counter increase.
   // An earlier write that got no response may already have increased it, so read the counter first.
   // Otherwise that increase could be mistaken for the result of this renewal.
-  if (held.unacked_writes > 0 && !began_) return {.key = &held.lock->key};
+  if (held.unacked_writes > 0 && !first_sent_at_) return {.key = &held.lock->key};
   assert(held.record.includes(held.acquisition_id));
   const Entry& entry = *held.record.find(held.acquisition_id);
 
@@ -68,7 +68,7 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
                       has_bounded_flag);
     return request;
   }
-  append_lease_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
+  append_renew_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
   // Store the fencing token in the entry, so that inspect() can show it.
   if (!entry.fence && entry.owner() == "-")
     append_fence_op(request.log_ops, entry.acquisition_id, held_->fence);
@@ -108,7 +108,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   const bool has_written = written_count_ != 0;
   assert(!has_written || held.unacked_writes > 0);
   if (has_written && !found.was_resent) --held.unacked_writes;
-  if (!began_) began_ = sent_at;
+  if (!first_sent_at_) first_sent_at_ = sent_at;
 
   auto record = parse_record(found.lock);
   if (!record || !record->holds(held.acquisition_id))
@@ -119,7 +119,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   const std::int64_t end = is_rewrite_ ? sent_.find(held.acquisition_id)->end : found.end;
   held.cas = found.lock->cas;
   held.record = *std::move(record);
-  held.lock->stats.note_length(held.record);
+  held.lock->stats.note_record_size(held.record);
   return has_written ? evaluate_write(end) : Verdict::again;
 }
 
@@ -130,11 +130,12 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   held.mutex.assert_held();
   const Entry& entry = *held.record.find(held.acquisition_id);
   const std::int64_t expiry = held.record.expiry;
-  const bool has_landed = entry.count >= written_count_ && entry.reserved == is_reservation_ &&
-                          entry.end >= end && entry.allows(lease_);
+  const bool is_write_visible = entry.count >= written_count_ &&
+                                entry.reserved == is_reservation_ && entry.end >= end &&
+                                entry.allows(lease_);
   const bool item_lasts = held.record.outlasts(entry, is_rewrite_);
-  const bool is_write_newly_visible = has_landed && !was_write_visible_;
-  was_write_visible_ = has_landed;
+  const bool is_write_newly_visible = is_write_visible && !was_write_visible_;
+  was_write_visible_ = is_write_visible;
 
   // The renewal counter may have been increased by an earlier, delayed write rather than by this
   // one. Waiters that saw that write would expire the entry after its shorter stored duration. If
@@ -142,22 +143,23 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   // "Rules of watched leases").
   const bool may_be_earlier_write = held.unacked_writes > 0 && entry.lease < lease_;
   if (is_write_newly_visible && may_be_earlier_write) return Verdict::again;
-  if (has_landed && item_lasts) return Verdict::applied;
+  if (is_write_visible && item_lasts) return Verdict::applied;
 
   method_ = method_after_failure(entry);
   partial_renewal_end_ = {};
-  if (has_landed && expiry != 0) {
+  if (is_write_visible && expiry != 0) {
     const milliseconds item_ttl = held.lock.server().clock().time_left(expiry);
     partial_renewal_end_ = std::min<Clock::time_point>(
-        *began_ + lease_, Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
+        *first_sent_at_ + lease_,
+        Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
   }
   return Verdict::again;
 }
 
 bool LeaseRenewal::begin(const RenewalPolicy& policy) {
   held_->mutex.assert_held();
-  assert(began_ && was_write_visible_ && held_->record.holds(held_->acquisition_id));
-  const auto end = *began_ + lease_;
+  assert(first_sent_at_ && was_write_visible_ && held_->record.holds(held_->acquisition_id));
+  const auto end = *first_sent_at_ + lease_;
 
   // A response that arrives after the new lease has expired normally means that the lock is lost.
   // However, it still proves that no other client has held the key. That is enough for a

@@ -23,7 +23,7 @@ class LockReclaim {
  public:
   /// The maximum number of entries per request. Each request also reads one more item (`^granted`),
   /// which shows whether the server has granted any lock since the restart or flush.
-  static constexpr std::size_t max_batch_size = Server::max_locks - 1;
+  static constexpr std::size_t max_batch_size = Server::max_locks_per_request - 1;
 
   explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
 
@@ -42,8 +42,8 @@ class LockReclaim {
   enum class Step { read, add, replace_record, join, extend_item_expiry, write_token };
 
   [[nodiscard]] Server::Write next();
-  void handle_response(const Snapshot& found, bool is_late);
-  void handle_own_entry(Record record, const Snapshot& found, bool is_late);
+  void handle_response(const Snapshot& found, bool has_server_granted_lock);
+  void handle_own_entry(Record record, const Snapshot& found, bool has_server_granted_lock);
   /// Chooses how to write the entry, given the state of the item in `found`.
   void choose_write_step(const std::optional<Record>& record, const Snapshot& found);
   void back_off_for_blocking_entry();

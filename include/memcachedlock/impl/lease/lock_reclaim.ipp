@@ -24,8 +24,9 @@ using std::chrono::milliseconds;
 /// hostname points to a new address.
 const ServerMetadata* metadata_in_use(const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in(found);
-  return metadata != nullptr && metadata->confirmed && !is_moved_marker(*metadata) ? metadata
-                                                                                   : nullptr;
+  return metadata != nullptr && metadata->confirmed && !is_repointed_hostname_marker(*metadata)
+             ? metadata
+             : nullptr;
 }
 
 /// Returns whether all entries before `end` were restored by earlier holders rather than newly
@@ -57,7 +58,7 @@ bool are_from_broken_locks(const Record& record, const HeldEntry& own) {
 void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
   assert(!reclaims.empty() && reclaims.size() <= max_batch_size);
   const RoutedLock& first = reclaims.front().own_->lock;
-  const Key marker = granted_key(first->cluster->options().prefix);
+  const Key marker = granted_marker_key(first->cluster->options().prefix);
   constexpr int max_rounds = 12;
   for (int round = 0; round < max_rounds; ++round) {
     std::vector<LockReclaim*> pending;
@@ -73,9 +74,9 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
     // holds any lock, so if the item is absent, no lock was granted before our writes.
     requests.push_back({.key = &marker});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
-    const bool is_late = has_granted(found.back());
+    const bool has_server_granted_lock = has_granted(found.back());
     for (std::size_t index = 0; index < pending.size(); ++index)
-      pending[index]->handle_response(found[index], is_late);
+      pending[index]->handle_response(found[index], has_server_granted_lock);
   }
 }
 
@@ -118,13 +119,13 @@ Server::Write LockReclaim::next() {
       write.lifetime = {own.acquisition_id, remaining,
                         own.lock->capacity == exclusive ? remaining : max_lifetime(remaining)};
       own.is_reclaiming.store(true);
-      own.was_sent_again = true;
+      own.was_rewritten_after_restart = true;
       break;
     case Step::join:
       write.command = Server::Command::append;
-      append_whole_entry(write.log_ops, entry_to_write());
+      append_compacted_entry(write.log_ops, entry_to_write());
       own.is_reclaiming.store(true);
-      own.was_sent_again = true;
+      own.was_rewritten_after_restart = true;
       break;
     case Step::extend_item_expiry:
       sent_ = own.record;
@@ -143,14 +144,14 @@ Server::Write LockReclaim::next() {
   return write;
 }
 
-void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
+void LockReclaim::handle_response(const Snapshot& found, bool has_server_granted_lock) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   // If the item matches what we wrote, the response omits its value, so use our own copy.
   auto record = found.matches_sent_value ? std::optional(sent_) : parse_record(found.lock);
   cache_generation_ = CacheGeneration::of(found);
   if (record && record->includes(own.acquisition_id))
-    return handle_own_entry(*std::move(record), found, is_late);
+    return handle_own_entry(*std::move(record), found, has_server_granted_lock);
 
   // The entry is missing. If the server was not restarted or flushed, an operator has broken the
   // lock. If the server has granted any lock since the restart or flush, or the lease has expired,
@@ -158,7 +159,7 @@ void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   // restarts").
   const bool is_reclaim_forbidden =
       !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
-  if (is_reclaim_forbidden || is_late || time_left().count() == 0) {
+  if (is_reclaim_forbidden || has_server_granted_lock || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
   }
@@ -205,7 +206,8 @@ void LockReclaim::back_off_for_blocking_entry() {
   if (backoff_ > max_backoff) outcome_ = Outcome::lost;
 }
 
-void LockReclaim::handle_own_entry(Record record, const Snapshot& found, bool is_late) {
+void LockReclaim::handle_own_entry(Record record, const Snapshot& found,
+                                   bool has_server_granted_lock) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   own.record = std::move(record);
@@ -216,7 +218,7 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& found, bool is
     // restore has just written the fencing token.
     own.cache_generation = cache_generation_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
-  } else if (is_late || time_left().count() == 0) {
+  } else if (has_server_granted_lock || time_left().count() == 0) {
     // Another client may have held the lock. Either the server has granted a lock since the restart
     // or flush, or our lease has expired, after which new clients no longer wait for it.
     outcome_ = Outcome::lost;

@@ -55,7 +55,8 @@ struct Renewal {
 ///
 /// REQUIRES: the caller holds the mutex of each entry, and has checked the state of its lease under
 /// that mutex or the lease's. Otherwise a renewal could restore an entry that was released.
-void renew_together(std::vector<Renewal*> pending, std::chrono::milliseconds limit, int rounds);
+void renew_in_shared_round_trips(std::vector<Renewal*> pending, std::chrono::milliseconds limit,
+                                 int rounds);
 
 /// One entry of a lease. A background thread of its server renews it from start() to stop().
 class RenewedEntry final : public Scheduler::Task {

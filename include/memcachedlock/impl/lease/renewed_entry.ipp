@@ -2,8 +2,8 @@
 //
 // After a third of the lease has elapsed, the server's renewal thread calls run_batch(). begin()
 // locks each entry that is due and gets the new duration from RenewalPolicy::next_length().
-// renew_together() sends the requests. end() schedules the next renewal and unlocks the entry, and
-// report() notifies the observer.
+// renew_in_shared_round_trips() sends the requests. end() schedules the next renewal and unlocks
+// the entry, and report() notifies the observer.
 #include "renewed_entry.hpp"
 
 #include <fmt/format.h>
@@ -64,7 +64,7 @@ std::string Renewal::conflict_message() const {
   return fmt::format(text, lock->key.text(), lock.server().name());
 }
 
-void renew_together(std::vector<Renewal*> pending, milliseconds limit, int rounds) {
+void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds limit, int rounds) {
   for (int tries = 0; tries < rounds && !pending.empty(); ++tries) {
     const auto sent_at = Clock::now();
     std::vector<Server::Write> requests;
@@ -88,15 +88,15 @@ void renew_together(std::vector<Renewal*> pending, milliseconds limit, int round
       }
 
       // A write counts only if the key is held at each server that the server list now requires.
-      const bool has_landed = verdict == LeaseRenewal::Verdict::applied;
+      const bool is_write_visible = verdict == LeaseRenewal::Verdict::applied;
       const bool is_partial = renewal.requests.partial_renewal_end() != Clock::time_point{};
       const bool is_held_at_required_servers =
-          (has_landed || is_partial) &&
+          (is_write_visible || is_partial) &&
           renewal.entry->siblings().reconcile_placement(renewal, found[index].metadata);
       renewal.partial_renewal_end = is_held_at_required_servers
                                         ? renewal.requests.partial_renewal_end()
                                         : Clock::time_point{};
-      if (!has_landed) continue;
+      if (!is_write_visible) continue;
       renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::misplaced
                         : renewal.requests.begin(renewal.entry->renewal_policy())
                             ? RenewalOutcome::done
@@ -180,7 +180,8 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 /// if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = own.may_reclaim.load() || has_thread_sanitizer();
-  return needs_small_batch ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
+  return needs_small_batch ? 1.0 / Server::max_locks_per_request
+                           : Server::request_size_fraction(own.lock->key);
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
@@ -223,7 +224,8 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     // Retry only a few times, because other renewals are blocked in the meantime.
     constexpr int rounds = 4;
     if (!pending.empty()) own.lock.server().prefer_open_connection();
-    renew_together(std::move(pending), std::max(std::min(limit, useful_timeout), shortest), rounds);
+    renew_in_shared_round_trips(std::move(pending),
+                                std::max(std::min(limit, useful_timeout), shortest), rounds);
   } catch (const std::exception& error) {
     // Catch std::bad_alloc too, because end() must still unlock the entries.
     failure = text_or_oom([&] { return error.what(); });

@@ -70,14 +70,14 @@ class SingleLease final : public KeyLease {
   /// Returns whether the nested lock `inner` requires protection against memcached restarts
   /// (LockOptions::restart_guard), while this lease belongs to a ZLock that was acquired without
   /// it.
-  [[nodiscard]] bool lacks_guard_of(const LockSpec& inner) const noexcept;
+  [[nodiscard]] bool lacks_restart_guard_of(const LockSpec& inner) const noexcept;
   /// Decides whether the nested lock `inner` may reenter this lease, by making the restart check
   /// that LockOptions::restart_guard of `inner` requires. If it may, records at the server that a
   /// lock has been granted. If a server has lost this lock, marks the lease as lost and returns
   /// nullopt. Throws Unavailable, ServerError.
   [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
   /// Allows the lock to be restored after any later restart or flush.
-  void adopt_guard() noexcept;
+  void enable_reclaim_after_restart() noexcept;
 
   /// Renews replicas at one server, never shortening a lease. Call this through Extension, which
   /// also evaluates the outcome for each key.

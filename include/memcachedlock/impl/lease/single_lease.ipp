@@ -66,7 +66,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 
   // unlock() may skip the response only if a background thread can verify the removal later.
   const Server& server = calls.front().replica->routed_lock().server();
-  if (options.await == Await::if_contended && !may_defer_check(server, calls.size()))
+  if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
 
   for (ReleaseCall& call : calls) call.replica->stop_holding(call, options);
@@ -154,8 +154,8 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   // not fully protected. The short initial lease of with_zlock() may expire harmlessly
   // (`had_lapsed`), but only if the release got a response, which shows whether another client took
   // the key.
-  const bool may_have_been_passed = call.had_lapsed && call.outcome == Release::unavailable;
-  if (!call.was_held || may_have_been_passed) call.outcome = Release::lost;
+  const bool may_have_lost_key = call.had_lapsed && call.outcome == Release::unavailable;
+  if (!call.was_held || may_have_lost_key) call.outcome = Release::lost;
   routed_lock().server().note_release();
   if (!call.is_handed_over) LocalQueue::wake(spec());
 
@@ -249,9 +249,9 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
   } catch (const std::bad_alloc&) {
     return;
   }
-  for_each_chunk(batched, Server::max_locks, [](std::span<ReleaseCall*> chunk) {
-    std::array<HeldEntry*, Server::max_locks> entries{};
-    std::array<std::optional<Release>, Server::max_locks> outcomes;
+  for_each_chunk(batched, Server::max_locks_per_request, [](std::span<ReleaseCall*> chunk) {
+    std::array<HeldEntry*, Server::max_locks_per_request> entries{};
+    std::array<std::optional<Release>, Server::max_locks_per_request> outcomes;
     for (std::size_t index = 0; index < chunk.size(); ++index)
       entries[index] = &chunk[index]->replica->first_entry();
     try {
@@ -270,7 +270,7 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
 
 // Restart protection for a nested lock (PROTOCOL.md, "Rules of restarts")
 
-bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
+bool SingleLease::lacks_restart_guard_of(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
          !entries_.first().own.may_reclaim.load();
 }
@@ -298,7 +298,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
   return was_lost() ? std::nullopt : std::optional(admission);
 }
 
-void SingleLease::adopt_guard() noexcept {
+void SingleLease::enable_reclaim_after_restart() noexcept {
   // Set the flag on the first entry even if it was dropped, because later entries copy it from
   // there.
   first_entry().may_reclaim.store(true);
@@ -421,7 +421,7 @@ bool SingleLease::may_renew(RenewalKind kind) const {
 /// others are renewed individually, because they may need additional requests or a second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
-    for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> chunk) {
+    for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
       try {
         renew_in_one_request(chunk, kind);
       } catch (const std::exception&) {
@@ -465,7 +465,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
     }
   }
 
-  renew_together(std::move(open), Server::no_limit, max_tries);
+  renew_in_shared_round_trips(std::move(open), Server::no_limit, max_tries);
   for (std::size_t index = 0; index < calls.size(); ++index) {
     calls[index].is_renewed = renewals[index].outcome == RenewalOutcome::done;
   }

@@ -36,7 +36,7 @@ class LoopAcquire final : public BackgroundOperation {
   [[nodiscard]] bool skips(Server& server) const override {
     return overloaded_key_ || server.breaker().skips(keys_->first().caller());
   }
-  void take_ticket(std::optional<StartTicket>& ticket) const override {
+  void take_start_ticket(std::optional<StartTicket>& ticket) const override {
     if (!overloaded_key_)
       ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
   }
@@ -146,7 +146,7 @@ class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> 
   }
   /// A start ticket makes later acquires of the same keys wait for this release. A majority lock
   /// takes none, because those acquires would then be delayed by a single unresponsive server.
-  void take_ticket(std::optional<StartTicket>& ticket) const override {
+  void take_start_ticket(std::optional<StartTicket>& ticket) const override {
     if (!lock_.keys()->first().is_majority())
       ticket.emplace(lock_.keys()->specs, *first_step().server);
   }

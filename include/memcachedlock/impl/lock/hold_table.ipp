@@ -180,7 +180,7 @@ void HoldTable::NewHold::commit(State& holds) noexcept {
   hold().generation = process_generation();
   if (is_thread_owned_) --holds.acquiring_threads;
   for (const KeyHold& key : hold().keys) {
-    if (is_thread_owned_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
+    if (is_thread_owned_ && key.kind == KeyHold::Kind::acquired) register_thread_lease(key.lease);
   }
   for (const auto& call : hold().pending_calls) {
     if (call && keys_.first().is_reentrant()) call->allow_reentry();

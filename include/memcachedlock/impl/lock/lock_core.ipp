@@ -64,7 +64,8 @@ bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& sto
 }
 
 void raise_if_any_guarded(LockRef lock) {
-  for (const SharedSpec& spec : lock.core().keys()->specs) raise_if_guarded(RoutedLock(spec));
+  for (const SharedSpec& spec : lock.core().keys()->specs)
+    raise_if_blocked_by_restart_guard(RoutedLock(spec));
 }
 
 std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
@@ -188,7 +189,7 @@ void LockCore::reserve(std::chrono::milliseconds time) {
   for (const auto& lease : detached.leases) {
     if (!lease) continue;
     if (!lease->is_held()) lease->warn_if_lost();
-    reserve_for(detached.owner, lease, time);
+    reserve_for_owner(detached.owner, lease, time);
   }
 }
 

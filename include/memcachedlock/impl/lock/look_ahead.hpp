@@ -40,12 +40,13 @@ class ReadAhead final : public Scheduler::Task {
 /// Shortens the wait for a crashed process that held several keys. A waiter times a holder's lease
 /// from when it first sees the holder (waiting/entry_observations.hpp), so it would otherwise wait
 /// out one lease per key. Reading the later keys now, in the background, lets those times overlap.
-/// `keys` starts with the key being waited for. At most Server::max_locks keys are read.
+/// `keys` starts with the key being waited for. At most Server::max_locks_per_request keys are
+/// read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> by_server;
-  for (std::size_t index = 1; index < keys.size() * replicas && index <= Server::max_locks;
-       ++index) {
+  for (std::size_t index = 1;
+       index < keys.size() * replicas && index <= Server::max_locks_per_request; ++index) {
     const SharedSpec& key = keys[index / replicas];
     const RoutedLock lock(replicas > 1 ? key->replica(index % replicas, RestartGuard::off) : key);
     group_of(lock.server(), by_server).push_back(lock);

@@ -60,7 +60,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   // A provisional lease is a short initial lease that is extended later. A large set takes several
   // requests to acquire, so lengthen that lease, or the first key could expire before the last is
   // held.
-  const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
+  const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
   if (first_lease.is_provisional) first_lease.length *= requests;
 
   auto set = std::make_shared<LockKeys>();

@@ -58,7 +58,7 @@ std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hol
     // If the queue is full because the server is slow, bypass the server. Otherwise `max_pending`
     // would reject calls that would simply run unlocked if the server were down. Bypass only a very
     // slow server, because without the lock most calls on a hot key would conflict.
-    if (call->has_filled_queue()) open_breaker_if_server_is_slow(RoutedLock(spec), 2.0 / 3);
+    if (call->took_last_pending_slot()) open_breaker_if_server_is_slow(RoutedLock(spec), 2.0 / 3);
   }
   return std::nullopt;
 }

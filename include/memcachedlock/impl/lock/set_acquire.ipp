@@ -199,7 +199,7 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
 Clock::time_point SetAcquire::read_ahead_if_due() {
   if (current_key_ + 1 == key_states_.size() && !keys_.first().is_majority())
     return Clock::time_point::max();
-  constexpr auto period = Backoff::max_pause_of_next;
+  constexpr auto period = Backoff::max_pause_of_first_waiter;
   const auto due = std::max(started_at_ + period / 4, looked_ahead_at_ + period);
   if (Clock::now() < due) return due;
   look_ahead(std::span(keys_.specs).subspan(current_key_));
@@ -208,7 +208,7 @@ Clock::time_point SetAcquire::read_ahead_if_due() {
 }
 
 void SetAcquire::schedule_extension(const KeyHold& key) {
-  if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_of(*key.lease));
+  if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_time(*key.lease));
 }
 
 /// Starts to extend the leases acquired so far. Skips a reentered key that is renewed
@@ -318,7 +318,7 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) n
     }
   }
   const NoCancellation no_cancellation;
-  for_each_chunk(granted, Server::max_locks,
+  for_each_chunk(granted, Server::max_locks_per_request,
                  [&](const auto part) { Contender::release_prefetched(target_server, part); });
   return next;
 } catch (const std::bad_alloc&) {

@@ -81,7 +81,7 @@ void Turns::wait_behind_earlier_calls() {
 
   turn_first_needed_at_ = Clock::now();
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {
-    if (!hold_.pending_calls[index]->is_behind_turns()) continue;
+    if (!hold_.pending_calls[index]->arrived_during_outage_turns()) continue;
     // After a cancellation, the acquire that follows reports it and throws Cancelled.
     if (wait_for_turn(index, Clock::time_point::max()) == TurnWaitResult::cancelled) return;
   }
@@ -147,7 +147,7 @@ bool Turns::wait_for_all_turns() {
 bool Turns::needs_turn(std::size_t index) const {
   const bool may_be_reentry = hold_.thread_has_other_hold() || keys_.first().has_shared_owner();
   return !hold_.keys[index].is_locked() &&
-         !(may_be_reentry && hold_.pending_calls[index]->shares_place());
+         !(may_be_reentry && hold_.pending_calls[index]->reuses_owner_queue_place());
 }
 
 Turns::TurnWaitResult Turns::wait_for_turn(std::size_t index, Clock::time_point until) {

@@ -199,7 +199,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
   const bool is_blocked_by_restart_guard = round.guarded_until != Clock::time_point::max();
-  if (is_blocked_by_restart_guard && round.yielded.none()) warn_of_guard();
+  if (is_blocked_by_restart_guard && round.yielded.none()) warn_of_restart_guard();
   if (wait().is_over()) return time_out();
   roll_back();
   next_round_ = Clock::now();

@@ -309,7 +309,7 @@ void NotificationSocket::notify_of_waiter(const Entry& holder) {
   if (belongs_to_this_process(holder.acquisition_id)) {
     note_queued(holder.acquisition_id);
   } else if (!is_off_) {
-    send(holder.notify_address, QueueMessage::encode(holder.acquisition_id));
+    send(holder.notify_address, WaiterArrivedMessage::encode(holder.acquisition_id));
   }
 }
 
@@ -409,7 +409,8 @@ void NotificationSocket::deliver(int socket, Until until) {
     const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
     if (size < 0) break;
     const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
-    if (const auto holder = QueueMessage::decode(text, process_random_id())) note_queued(*holder);
+    if (const auto holder = WaiterArrivedMessage::decode(text, process_random_id()))
+      note_queued(*holder);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
     if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {

@@ -61,7 +61,9 @@ class CircuitBreaker {
 
   [[nodiscard]] State state(Clock::time_point now) const noexcept;
   [[nodiscard]] bool skips(CallerKind caller) const noexcept;
-  [[nodiscard]] bool is_silent() const noexcept { return state(Clock::now()) == State::silent; }
+  [[nodiscard]] bool is_open_after_timeout() const noexcept {
+    return state(Clock::now()) == State::silent;
+  }
   [[nodiscard]] bool is_open() const noexcept { return state(Clock::now()) != State::closed; }
   /// Returns the error that last opened the breaker, or null if it has never opened.
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;

@@ -14,7 +14,8 @@ CircuitBreaker::CircuitBreaker(const std::string& server)
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
-  return caller == CallerKind::fail_open ? is_open() : caller == CallerKind::quorum && is_silent();
+  return caller == CallerKind::fail_open ? is_open()
+                                         : caller == CallerKind::quorum && is_open_after_timeout();
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {

@@ -26,7 +26,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   const auto legacy = parse_legacy_epoch(found.lock);
   const ServerMetadata* const metadata = metadata_in(found);
   const std::optional<Item>& marker = snapshots.back().lock;
-  if (metadata != nullptr && marker && shows_grant(marker->value, metadata->id))
+  if (metadata != nullptr && marker && granted_marker_matches(marker->value, metadata->id))
     tracker.note_grant(metadata->id);
 
   // The flush count in memcached's statistics also includes flushes that were rejected or are still
@@ -34,7 +34,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   // flush deletes that item, and a client later recreates it with the new count. (Only items that
   // are read during a flush can survive it, and this one is rarely read.)
   std::uint64_t flushes = reading.flushes;
-  if (metadata != nullptr && RestartTracker::is_before(*metadata, flushes)) {
+  if (metadata != nullptr && RestartTracker::predates_last_flush(*metadata, flushes)) {
     const auto flush_count_item = connection.write_and_read({.key = flush_count_key(prefix)}).lock;
     std::string_view text = flush_count_item ? flush_count_item->value : std::string_view();
     flushes = next_number(text).value_or(flushes);

@@ -27,7 +27,7 @@ namespace memcachedlock::detail {
 [[nodiscard]] bool has_granted(const Snapshot& marker);
 /// Returns the key of the item that write_granted_marker() writes, so that it can be read in the
 /// same request as locks.
-[[nodiscard]] Key granted_key(const std::string& prefix);
+[[nodiscard]] Key granted_marker_key(const std::string& prefix);
 
 /// Tells note_earlier_lease() whether the caller created the server metadata. Only the creator
 /// knows all leases from before the restart or flush that went into the metadata, so only it may

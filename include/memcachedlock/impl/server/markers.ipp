@@ -66,10 +66,11 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
 }
 
 bool has_granted(const Snapshot& marker) {
-  return marker.lock && shows_grant(marker.lock->value, CacheGeneration::of(marker).metadata_id);
+  return marker.lock &&
+         granted_marker_matches(marker.lock->value, CacheGeneration::of(marker).metadata_id);
 }
 
-Key granted_key(const std::string& prefix) {
+Key granted_marker_key(const std::string& prefix) {
   return Key::from_item(prefix, prefix + std::string(granted_marker_name)).value();
 }
 

@@ -33,7 +33,7 @@ struct Admission {
   /// their locks), and not until earlier leases would have expired.
   bool is_restart_pause = false;
   /// The server is known to have been restarted or flushed, rather than being new.
-  bool is_after_loss = false;
+  bool is_after_restart_or_flush = false;
   /// Whether the caller must call write_granted_marker() if it gets the lock. That marker stops
   /// earlier holders from restoring their locks after a restart or flush, so this is false during
   /// the 1.5 s that they have to do so, even for a client that is admitted sooner.
@@ -57,7 +57,7 @@ class RestartTracker {
  public:
   /// `restart_window` is ClientOptions::restart_window.
   explicit RestartTracker(std::chrono::milliseconds restart_window)
-      : least_window_(restart_window) {}
+      : restart_window_(restart_window) {}
 
   /// How long after a restart or flush only earlier holders may lock (the restart pause). A holder
   /// needs up to a second to notice that its lock is gone (lease/restart_watch.hpp), and then a few
@@ -74,8 +74,8 @@ class RestartTracker {
   void note_flushes(std::uint64_t flushes, std::chrono::milliseconds lease);
   /// Whether the server was flushed after `metadata` was created. `flushes` is the server's current
   /// flush count.
-  [[nodiscard]] static bool is_before(const ServerMetadata& metadata,
-                                      std::uint64_t flushes) noexcept;
+  [[nodiscard]] static bool predates_last_flush(const ServerMetadata& metadata,
+                                                std::uint64_t flushes) noexcept;
   /// Whether `metadata`, with the CAS id `cas`, can be accepted without further checks. That is so
   /// if it is unchanged since the last observe(), memcached has not restarted, and its longest
   /// lease is at least `lease`.
@@ -112,7 +112,7 @@ class RestartTracker {
   /// Whether the metadata was modified since it was last observed but still has the same id, which
   /// means that the server was not restarted or flushed. A different server list in such metadata
   /// can only be the result of a deliberate server list change.
-  [[nodiscard]] bool was_never_lost(std::uint64_t id, std::uint64_t cas) const;
+  [[nodiscard]] bool was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const;
   /// Decides whether an acquire must wait after a restart or flush, assuming that the key's last
   /// holder may have had the same `lease`. `earlier_lease` is the longest lease that clients report
   /// having used before the restart or flush (markers.hpp). If it is unset, the tracker assumes
@@ -166,7 +166,7 @@ class RestartTracker {
   [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
       MCL_REQUIRES(atfork_mutex);
 
-  const std::chrono::milliseconds least_window_;
+  const std::chrono::milliseconds restart_window_;
   // When the server last returned the metadata with the current id.
   Clock::time_point last_seen_ MCL_GUARDED_BY(atfork_mutex){};
   // The id of the last metadata under which a lock is known to have been granted.

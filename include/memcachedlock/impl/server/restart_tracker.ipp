@@ -44,8 +44,8 @@ bool was_created_after_flush(std::uint64_t id) {
 /// Whether the server has run so long without a flush that it cannot have lost any locks recently.
 /// The time of the last flush takes precedence over the flush count, because `stats reset` clears
 /// the count.
-bool is_first_use(const ServerMetadata& metadata, std::uint64_t incarnation,
-                  const ClockReading& reading, std::int64_t last_flush) {
+bool has_long_uptime_without_flush(const ServerMetadata& metadata, std::uint64_t incarnation,
+                                   const ClockReading& reading, std::int64_t last_flush) {
   const bool has_flush_at_unknown_time =
       last_flush == 0 && (reading.flushes > 0 || was_created_after_flush(metadata.id));
   return reading.incarnation() == incarnation && !has_flush_at_unknown_time &&
@@ -54,7 +54,8 @@ bool is_first_use(const ServerMetadata& metadata, std::uint64_t incarnation,
 
 }  // namespace
 
-bool RestartTracker::is_before(const ServerMetadata& metadata, std::uint64_t flushes) noexcept {
+bool RestartTracker::predates_last_flush(const ServerMetadata& metadata,
+                                         std::uint64_t flushes) noexcept {
   return (metadata.id & id_magic_mask) == id_magic &&
          (metadata.id & flush_count_mask) < (flushes & flush_count_mask);
 }
@@ -113,7 +114,7 @@ bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t ca
   const bool is_unchanged =
       metadata.id == current.id && cas == current.cas && incarnation == current.incarnation;
   const bool records_longest_lease = std::max(lease, current.max_lease) <= metadata.max_lease;
-  return is_unchanged && records_longest_lease && !is_before(metadata, current.flushes);
+  return is_unchanged && records_longest_lease && !predates_last_flush(metadata, current.flushes);
 }
 
 ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockReading& reading,
@@ -146,7 +147,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
 
   // Metadata that survived a flush needs a new id, or no client would notice that the locks are
   // gone.
-  if (is_before(found, observed.flushes)) {
+  if (predates_last_flush(found, observed.flushes)) {
     next.id = make_metadata_id(observed.flushes);
     return next;
   }
@@ -180,15 +181,16 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
 
   std::optional<milliseconds> lost_lease_duration;
   if (found.id != known_.id) {
-    const bool knew_another = known_.id != 0;
-    if (knew_another)
-      lost_lease_duration = std::max({least_window_, known_.max_lease, found.max_lease});
+    const bool knew_previous_metadata = known_.id != 0;
+    if (knew_previous_metadata)
+      lost_lease_duration = std::max({restart_window_, known_.max_lease, found.max_lease});
     begin_cache_generation(found.id, now);
 
     // If locks may have been erased, acquires must pause briefly. Otherwise this client could
     // acquire a key before its holder has restored the lock.
     known_.may_have_lost_locks =
-        knew_another || !is_first_use(found, incarnation, reading_, last_flush);
+        knew_previous_metadata ||
+        !has_long_uptime_without_flush(found, incarnation, reading_, last_flush);
   }
 
   // A lower epoch would make fencing tokens decrease.
@@ -207,7 +209,7 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
     // Remember that this client has witnessed a restart or flush of a server in normal use. It does
     // not count if the client saw the previous metadata only during the restart pause (its first
     // 1.5 s), so such a client is still treated as new.
-    if (last_seen_ >= end_of_pause(least_window_)) known_.has_witnessed_restart = true;
+    if (last_seen_ >= end_of_pause(restart_window_)) known_.has_witnessed_restart = true;
     known_.previous_ids.at(known_.previous_id_count++ % known_.previous_ids.size()) =
         known_.id;  // for has_reappeared()
   }
@@ -260,7 +262,8 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
   // until the time reserved for that (the restart pause) is over.
   admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
-  admission.is_after_loss = known_.has_witnessed_restart || was_created_after_flush(known_.id);
+  admission.is_after_restart_or_flush =
+      known_.has_witnessed_restart || was_created_after_flush(known_.id);
 
   // With RestartGuard::known, only a client that used the server before the restart waits for the
   // full lease. A new client cannot tell a restart from the server's first start, so it waits only
@@ -268,7 +271,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   admission.is_restart_pause = guard == RestartGuard::pause ||
                                (guard == RestartGuard::known && !known_.has_witnessed_restart);
   if (admission.is_restart_pause) {
-    admission.retry_at = end_of_pause(least_window_);
+    admission.retry_at = end_of_pause(restart_window_);
   } else {
     // An acquire waits for the length of its own lease, but no longer than the longest lease that
     // can have existed before the restart or flush. That limit is fixed when the first acquire is
@@ -280,7 +283,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     // The last holder of the key may have had the same lease, and may be suspended.
     const milliseconds guarded = std::min(lease, longest.value_or(lease));
     admission.retry_at =
-        known_.generation_start + with_clock_drift(std::max(least_window_, guarded));
+        known_.generation_start + with_clock_drift(std::max(restart_window_, guarded));
     if (!longest && now >= admission.retry_at) longest = known_.max_lease;
   }
   admission.is_admitted = now >= admission.retry_at;
@@ -300,7 +303,7 @@ bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_poi
              current.previous_ids.end();
 }
 
-bool RestartTracker::was_never_lost(std::uint64_t id, std::uint64_t cas) const {
+bool RestartTracker::was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const {
   const MutexLock lock(atfork_mutex);
   return known_.id == id && cas > known_.cas;
 }

@@ -31,7 +31,7 @@ class KeyStats {
   /// Returns the hold time statistics. The release count is 0, because only the record tracks it.
   [[nodiscard]] HoldStatistics hold() const;
   /// Returns the statistics to write on release to a record that currently contains `before`.
-  [[nodiscard]] HoldStatistics after_release(const HoldStatistics& before) const;
+  [[nodiscard]] HoldStatistics hold_stats_after_release(const HoldStatistics& before) const;
   /// Notes that another client holds the lock, with `waiters` entries in its queue.
   void note_contention(std::size_t waiters);
   /// Whether contention was seen within the last second.
@@ -42,7 +42,7 @@ class KeyStats {
   void begin_request();
   void end_request();
   /// Returns whether a begin_request() within the last second is still in flight.
-  [[nodiscard]] bool has_request() const;
+  [[nodiscard]] bool has_request_in_flight() const;
   /// Notes that the memcached item with the hash `item` (RoutedLock::item_hash()) contained a lock,
   /// rather than unrelated data, when it was last read.
   void note_record(std::size_t item);
@@ -52,10 +52,10 @@ class KeyStats {
   /// application.
   [[nodiscard]] bool is_known_record(std::size_t item) const;
   /// Notes that the record had room for one more holder with this capacity. Pass 0 if it was full.
-  void note_room(std::size_t item, Capacity capacity);
+  void note_free_capacity(std::size_t item, Capacity capacity);
   [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
   /// Notes how many holders and obsolete log operations the record had when it was last read.
-  void note_length(const Record& found);
+  void note_record_size(const Record& found);
   /// Notes that the lock's memcached item is about to expire. The next acquire then backs off for
   /// longer (take_compaction_delay()), so that another client's `cas` can succeed and extend the
   /// item's expiry.
@@ -67,8 +67,8 @@ class KeyStats {
   /// observation causes at most one delay.
   [[nodiscard]] std::chrono::microseconds take_compaction_delay();
   /// Notes the server list (LockSpec::list_hash) with which this process last held the lock.
-  void note_holder(std::size_t list_hash);
-  [[nodiscard]] bool was_held_by(std::size_t list_hash) const;
+  void note_holder_server_list(std::size_t list_hash);
+  [[nodiscard]] bool was_held_with_server_list(std::size_t list_hash) const;
 
  private:
   std::atomic<std::int64_t> hold_us_{0};

@@ -69,7 +69,7 @@ HoldStatistics KeyStats::hold() const {
           microseconds(deviation_us_.load(std::memory_order_relaxed)), 0};
 }
 
-HoldStatistics KeyStats::after_release(const HoldStatistics& before) const {
+HoldStatistics KeyStats::hold_stats_after_release(const HoldStatistics& before) const {
   HoldStatistics now = hold();
   now.releases = before.releases + 1;
   return now;
@@ -87,7 +87,7 @@ void KeyStats::begin_request() { requested_at_ns_.store(now_ns(), std::memory_or
 
 void KeyStats::end_request() { requested_at_ns_.store(0, std::memory_order_relaxed); }
 
-bool KeyStats::has_request() const { return is_recent(requested_at_ns_); }
+bool KeyStats::has_request_in_flight() const { return is_recent(requested_at_ns_); }
 
 std::size_t KeyStats::waiters() const { return waiters_.load(std::memory_order_relaxed); }
 
@@ -104,7 +104,7 @@ bool KeyStats::is_known_record(std::size_t item) const {
   return known == tag_with_item(item, noted_at) && now_ms() - noted_at < longest.count();
 }
 
-void KeyStats::note_room(std::size_t item, Capacity capacity) {
+void KeyStats::note_free_capacity(std::size_t item, Capacity capacity) {
   tagged_free_capacity_.store(capacity == 0 ? 0 : tag_with_item(item, capacity),
                               std::memory_order_relaxed);
 }
@@ -114,7 +114,7 @@ bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
          is_known_record(item);
 }
 
-void KeyStats::note_length(const Record& found) {
+void KeyStats::note_record_size(const Record& found) {
   constexpr std::size_t hot_key_holders = 8;
   const std::size_t obsolete = found.entries.empty() ? 0 : found.obsolete_ops();
   obsolete_op_ratio_.store(obsolete / found.obsolete_ops_allowed(), std::memory_order_relaxed);
@@ -133,10 +133,10 @@ microseconds KeyStats::take_compaction_delay() {
   return random_time_below(microseconds(2'000LL << std::min(excess - 2, max_doublings)));
 }
 
-void KeyStats::note_holder(std::size_t list_hash) {
+void KeyStats::note_holder_server_list(std::size_t list_hash) {
   holder_list_hash_.store(list_hash, std::memory_order_relaxed);
 }
-bool KeyStats::was_held_by(std::size_t list_hash) const {
+bool KeyStats::was_held_with_server_list(std::size_t list_hash) const {
   return holder_list_hash_.load(std::memory_order_relaxed) == list_hash;
 }
 

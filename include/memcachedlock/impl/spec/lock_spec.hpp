@@ -129,7 +129,7 @@ struct LockSpec {
   /// requests are for. Use it for requests that a caller is waiting for.
   [[nodiscard]] ProbingScope breaker_scope() const noexcept { return {cluster, caller()}; }
   /// Returns whether a holder of this lock may reenter it in the mode of `other` without a request.
-  [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
+  [[nodiscard]] bool allows_reentry_as(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
   }
 

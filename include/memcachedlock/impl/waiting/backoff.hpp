@@ -23,7 +23,7 @@ struct Contention {
   /// Whether the waiter will be notified when it is granted the lock.
   bool notifiable = false;
   /// The latest time for the next poll, because a holder or waiter ahead of us may expire then.
-  Clock::time_point poll_by = Clock::time_point::max();
+  Clock::time_point latest_poll_time = Clock::time_point::max();
 };
 
 /// Computes one waiter's backoff between polls from the lock's typical hold time.
@@ -43,13 +43,13 @@ class Backoff {
   /// The maximum pauses for the first waiter in the queue in memcached and for those behind it.
   /// Waiters must poll often enough to notice in time that they got the lock, or that a holder or
   /// waiter ahead of them has expired.
-  static constexpr std::chrono::milliseconds max_pause_of_next{250};
+  static constexpr std::chrono::milliseconds max_pause_of_first_waiter{250};
   static constexpr std::chrono::milliseconds max_pause_in_queue{500};
 
  private:
   using Time = Clock::time_point;
   Clock::duration base_pause(const Contention& contention, Time now);
-  Clock::duration while_notifiable(const Contention& contention);
+  Clock::duration pause_with_notifications(const Contention& contention);
   Clock::duration pause_while_queued(const Contention& contention, Time now);
   Clock::duration pause_while_not_queued(const Contention& contention);
 

@@ -18,12 +18,13 @@ constexpr microseconds shortest_hold{50};
 
 Clock::duration Backoff::after(const Contention& contention, Time now) {
   const Time due = now + base_pause(contention, now);
-  return std::clamp(contention.poll_by, now, due) - now;
+  return std::clamp(contention.latest_poll_time, now, due) - now;
 }
 
 Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.holder != last_holder_) holder_seen_at_ = now;
-  if (contention.queue_position && contention.notifiable) return while_notifiable(contention);
+  if (contention.queue_position && contention.notifiable)
+    return pause_with_notifications(contention);
   if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
   last_position_.reset();
   if (contention.local)
@@ -34,14 +35,14 @@ Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
 /// A waiter that can be notified polls only in case the notification is lost. It first polls long
 /// after it expected to get the lock, and then doubles the pause for as long as the holder and its
 /// own queue position stay the same.
-Clock::duration Backoff::while_notifiable(const Contention& contention) {
+Clock::duration Backoff::pause_with_notifications(const Contention& contention) {
   assert(contention.queue_position);
   constexpr int overdue_factor = 4;
   constexpr std::chrono::milliseconds shortest_pause{5};
   const std::size_t position = *contention.queue_position;
   const Clock::duration time_per_holder =
       std::max<Clock::duration>(contention.hold.typical, shortest_hold) + 2 * contention.round_trip;
-  const Clock::duration max_pause = position == 0 ? max_pause_of_next : max_pause_in_queue;
+  const Clock::duration max_pause = position == 0 ? max_pause_of_first_waiter : max_pause_in_queue;
   const bool is_unchanged = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
   last_position_ = position;
@@ -59,7 +60,7 @@ Clock::duration Backoff::pause_while_queued(const Contention& contention, Time n
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const auto position = static_cast<std::int64_t>(*contention.queue_position);
   const Clock::duration max_pause =
-      position == 0 ? std::min<Clock::duration>(max_interval_, max_pause_of_next)
+      position == 0 ? std::min<Clock::duration>(max_interval_, max_pause_of_first_waiter)
                     : max_pause_in_queue;
   return std::min(std::max({position * hold / 2, hold / 8, (now - holder_seen_at_) / 8}),
                   max_pause);

@@ -40,7 +40,7 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   for (const HotKeyWrite* const job : jobs) {
     // The lock may have reached its maximum number of holders and waiters since this write was
     // prepared. A write that would add another one is then replaced by a read.
-    const bool adds_entry = job->write.is_sent_once;
+    const bool adds_entry = job->write.is_read_on_retry;
     const bool only_reads = adds_entry && hot_key.entries++ >= max_record_entries;
     writes.push_back(only_reads ? Server::Write{.key = job->write.key} : job->write);
   }

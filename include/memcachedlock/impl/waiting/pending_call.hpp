@@ -39,18 +39,24 @@ class PendingCall {
 
   /// Whether the call reuses the place in the queue that its owner already has, from an enclosing
   /// lock or an earlier attempt.
-  [[nodiscard]] bool shares_place() const noexcept { return location_.shares_place; }
+  [[nodiscard]] bool reuses_owner_queue_place() const noexcept {
+    return location_.reuses_owner_queue_place;
+  }
   /// Returns the deadline of the call's first acquire, for later attempts that have none of their
   /// own.
   [[nodiscard]] Deadline deadline() const noexcept { return location_.place->second.deadline; }
   /// Whether the call queued behind others and took the last place that `max_pending` allows.
-  [[nodiscard]] bool has_filled_queue() const noexcept { return location_.has_filled_queue; }
+  [[nodiscard]] bool took_last_pending_slot() const noexcept {
+    return location_.took_last_pending_slot;
+  }
   /// Lets nested acquires by the same owner reuse this place in the queue, so that they do not
   /// count against `max_pending`. Must be called when this call has finished waiting.
   void allow_reentry() const noexcept { location_.place->second.allows_reentry.store(true); }
   /// Whether calls were running one at a time because of an outage when this call arrived, which
   /// means that another call had the turn or was waiting for it.
-  [[nodiscard]] bool is_behind_turns() const noexcept { return location_.is_behind_turns; }
+  [[nodiscard]] bool arrived_during_outage_turns() const noexcept {
+    return location_.arrived_during_outage_turns;
+  }
   /// If it is this call's turn to run during an outage, lets the next call run.
   void end_turn() const noexcept;
 
@@ -94,9 +100,9 @@ class PendingCall {
     Queues::iterator queue = {};
     Places::iterator place = {};
     unsigned generation = 0;
-    bool shares_place = false;
-    bool has_filled_queue = false;
-    bool is_behind_turns = false;
+    bool reuses_owner_queue_place = false;
+    bool took_last_pending_slot = false;
+    bool arrived_during_outage_turns = false;
   };
   explicit PendingCall(const Location& location) noexcept : location_(location) {}
   [[nodiscard]] bool is_registered() const noexcept;

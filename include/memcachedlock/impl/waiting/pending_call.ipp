@@ -62,15 +62,16 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     if (location.queue == shard.queues.end())
       location.queue = insert_reusing_node(shard.spare_queue, shard.queues, spec->lock_hash());
     Queue& queue = location.queue->second;
-    location.is_behind_turns = queue.turn_holder != nullptr || !queue.turn_requests.empty();
+    location.arrived_during_outage_turns =
+        queue.turn_holder != nullptr || !queue.turn_requests.empty();
 
     const auto [first, last] = queue.places.equal_range(owner.number());
     location.place = std::find_if(first, last, [&](const auto& candidate) {
       return candidate.second.allows_reentry.load() && candidate.second.owner == owner;
     });
-    location.shares_place = location.place != last && spec->is_reentrant();
+    location.reuses_owner_queue_place = location.place != last && spec->is_reentrant();
 
-    if (!location.shares_place) {
+    if (!location.reuses_owner_queue_place) {
       const bool is_full = max_pending > 0 && queue.places.size() >= max_pending;
       if (is_full && limit == Limit::applies) return std::nullopt;
 
@@ -81,7 +82,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       location.place->second.deadline = deadline;
       location.place->second.arrival_number = ++queue.last_arrival_number;
       location.place->second.allows_reentry.store(false);
-      location.has_filled_queue = max_pending > 1 && queue.places.size() == max_pending;
+      location.took_last_pending_slot = max_pending > 1 && queue.places.size() == max_pending;
     }
     ++location.place->second.call_count;
 

@@ -21,7 +21,7 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 /// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
 /// the server's metadata had this `id`. Earlier library versions write `1`, which matches any id.
 /// The ids are compared because an append that was delayed past a flush can leave an outdated id.
-[[nodiscard]] bool shows_grant(std::string_view value, std::uint64_t id);
+[[nodiscard]] bool granted_marker_matches(std::string_view value, std::uint64_t id);
 
 /// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. The
 /// meaning of the two numbers depends on the marker, and is described in server/markers.hpp.

@@ -16,7 +16,7 @@ constexpr std::string_view wait_edge_version = "mcl-wait1";
 
 std::string granted_marker_entry(std::uint64_t id) { return fmt::format(" {:016x}", id); }
 
-bool shows_grant(std::string_view value, std::uint64_t id) {
+bool granted_marker_matches(std::string_view value, std::uint64_t id) {
   return !value.starts_with(' ') || value.find(granted_marker_entry(id)) != std::string_view::npos;
 }
 

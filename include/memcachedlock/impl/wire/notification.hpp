@@ -40,7 +40,7 @@ struct GrantMessage {
 };
 
 /// `mcl-queue1 ID`: notifies the holder with this acquisition id that a client waits.
-struct QueueMessage {
+struct WaiterArrivedMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
   /// Returns the acquisition id after the same checks as in GrantMessage::decode().
   [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,

@@ -59,12 +59,12 @@ std::optional<GrantMessage> GrantMessage::decode(std::string_view text, std::str
   return message;
 }
 
-std::string QueueMessage::encode(std::string_view acquisition_id) {
+std::string WaiterArrivedMessage::encode(std::string_view acquisition_id) {
   return fmt::format("{}{}", queue_heading, acquisition_id);
 }
 
-std::optional<std::string_view> QueueMessage::decode(std::string_view text,
-                                                     std::string_view process) {
+std::optional<std::string_view> WaiterArrivedMessage::decode(std::string_view text,
+                                                             std::string_view process) {
   const std::string_view acquisition_id = authenticated_payload(text, queue_heading, process);
   if (acquisition_id.empty()) return std::nullopt;
   return acquisition_id;

@@ -183,14 +183,14 @@ struct Record {
   /// Tells a releasing client whether it still held the lock: true if the entry `removed_id` (see
   /// parse()) was still in the record when the operation that releases it was applied. Empty if the
   /// log does not contain that operation, for example because the log was compacted.
-  std::optional<bool> was_present;
+  std::optional<bool> was_present_at_release;
 
   /// Returns the compacted log for these entries.
   [[nodiscard]] std::string encode() const;
   /// Like encode(), but writes to `text` and reuses its memory.
   void encode_into(std::string& text) const;
   /// Returns nothing if the text is not a valid record of this version. `removed_id` selects the
-  /// entry that `was_present` reports on.
+  /// entry that `was_present_at_release` reports on.
   [[nodiscard]] static std::optional<Record> parse(std::string_view text,
                                                    std::string_view removed_id = {});
   /// Returns whether the text starts with this version's header. parse() may still reject it.
@@ -242,7 +242,7 @@ struct ParsedLog {
 
   /// For each acquisition id that the log releases, whether its entry was still present at that
   /// point.
-  std::map<std::string, bool, std::less<>> was_present;
+  std::map<std::string, bool, std::less<>> was_present_at_release;
   std::optional<Record> record;
 };
 
@@ -254,11 +254,11 @@ constexpr std::string_view address_filled_at_send = "\x02";
 void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address);
 
 /// Appends the ops that describe an entry in a rewritten record.
-void append_whole_entry(std::string& text, const Entry& entry);
+void append_compacted_entry(std::string& text, const Entry& entry);
 /// Each of these functions appends one op, with a leading space.
-void append_entry_op(std::string& text, const Entry& entry);  ///< ?ENTRY
+void append_join_op(std::string& text, const Entry& entry);  ///< ?ENTRY
 void append_handoff_op(std::string& text, std::string_view acquisition_id, const Entry& next);
-void append_lease_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
+void append_renew_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
                      bool has_bounded_flag = false);
 void append_leave_op(std::string& text, std::string_view acquisition_id);
 void append_removal_op(std::string& text, std::string_view acquisition_id, std::uint64_t count);

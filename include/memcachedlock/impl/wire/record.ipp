@@ -441,7 +441,7 @@ void Record::encode_into(std::string& text) const {
   text.reserve(typical_entry_size * std::max<std::size_t>(entries.size(), 1));
   text += record_version;
   append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
-  for (const Entry& entry : entries) append_whole_entry(text, entry);
+  for (const Entry& entry : entries) append_compacted_entry(text, entry);
   if (hold.typical.count() > 0) append_hold_stats_op(text, hold);
 }
 
@@ -451,20 +451,21 @@ std::optional<Record> Record::parse(std::string_view text, std::string_view remo
       parse_with_leave_callback(text, [&](const LogReplayer& replay, std::string_view id) {
         if (id == removed_id) was_found = was_found == true || replay.includes(id);
       });
-  if (record) record->was_present = was_found;
+  if (record) record->was_present_at_release = was_found;
   return record;
 }
 
 ParsedLog::ParsedLog(std::string_view text)
     : record(
           parse_with_leave_callback(text, [this](const LogReplayer& replay, std::string_view id) {
-            was_present[std::string(id)] |= replay.includes(id);
+            was_present_at_release[std::string(id)] |= replay.includes(id);
           })) {}
 
 std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
   std::optional<Record> result = record;
-  if (const auto found = was_present.find(removed_id); result && found != was_present.end())
-    result->was_present = found->second;
+  if (const auto found = was_present_at_release.find(removed_id);
+      result && found != was_present_at_release.end())
+    result->was_present_at_release = found->second;
   return result;
 }
 
@@ -542,12 +543,12 @@ void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view 
   }
 }
 
-void append_entry_op(std::string& text, const Entry& entry) {
+void append_join_op(std::string& text, const Entry& entry) {
   text += " ?";
   append_entry(text, entry, entry.count);
 }
 
-void append_whole_entry(std::string& text, const Entry& entry) {
+void append_compacted_entry(std::string& text, const Entry& entry) {
   // A reserved entry is encoded as a normal entry followed by a reserve operation. Parsing that
   // operation increments `count`, so the entry is written with `count - 1`.
   const bool reserved = entry.reserved && entry.count > 0;
@@ -566,7 +567,7 @@ void append_handoff_op(std::string& text, std::string_view acquisition_id, const
   append_entry(text, next, next.count);
 }
 
-void append_lease_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
+void append_renew_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
                      bool has_bounded_flag) {
   text += " =";
   text += acquisition_id;

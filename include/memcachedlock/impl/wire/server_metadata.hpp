@@ -16,7 +16,7 @@ struct StoredServerList {
   std::string self;  ///< The marked entry, or empty if the server is not in the list.
 
   friend bool operator==(const StoredServerList&, const StoredServerList&) = default;
-  [[nodiscard]] bool has_one() const { return text.find(',') == std::string::npos; }
+  [[nodiscard]] bool has_single_server() const { return text.find(',') == std::string::npos; }
 };
 
 /// The server metadata, stored as `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, where
