@@ -23,8 +23,8 @@ class BackgroundOperation : public Operation {
  public:
   /// Returns when the first step is due and which server it contacts.
   [[nodiscard]] virtual NextStep first_step() const = 0;
-  /// Returns whether a step would bypass this server because its circuit breaker is open (see
-  /// RoutedLock::is_skipped()).
+  /// Returns whether a step would send no request to this server, normally because the server's
+  /// circuit breaker is open (see RoutedLock::is_skipped()).
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Constructs `ticket` if this operation must wait for earlier operations on the same key to
   /// start first (see start_order.hpp).
@@ -48,7 +48,10 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   /// Takes ownership of the operation. Must be called once, before any of the functions below.
   void drive(std::unique_ptr<BackgroundOperation> operation);
 
-  // These implement the AsyncOperation functions of the same names.
+  // These implement the AsyncOperation functions of the same names. cancel() asks the operation to
+  // stop and still reports its outcome. forsake() stops further steps and the report without
+  // blocking. abandon() does the same, but also waits for a running step and destroys the
+  // operation.
   void start();
   void cancel() noexcept;
   void forsake() noexcept;
@@ -60,14 +63,14 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   std::optional<Scheduler::Times> run(const PoolTask& pool_task) MCL_REQUIRES(mutex_);
   std::optional<Scheduler::Times> plan_next_step(const NextStep& next) MCL_REQUIRES(mutex_);
   void on_stop();
-  std::optional<NextStep> take_step() MCL_REQUIRES(mutex_);
+  std::optional<NextStep> run_one_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
   /// Schedules the next step in the current pool. Returns false if the process is exiting.
   bool schedule(Scheduler::Times times);
   bool move_to_pool_of(Server& server, Scheduler::Times times) MCL_REQUIRES(mutex_);
-  bool is_current(const PoolTask& pool_task);
+  bool is_current_task(const PoolTask& pool_task);
 
-  const unsigned generation_ = process_generation();
+  const unsigned process_generation_ = process_generation();
   NextStep first_step_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> is_result_unwanted_{false};
@@ -78,7 +81,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   Mutex mutex_{Mutex::driver};
   // Null once the operation has been reported or abandoned.
   std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);
-  std::optional<StartTicket> ticket_ MCL_GUARDED_BY(mutex_);
+  std::optional<StartTicket> start_ticket_ MCL_GUARDED_BY(mutex_);
   bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 

@@ -18,8 +18,8 @@ std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server
                                  : server.acquire_scheduler().shared_from_this();
 }
 
-/// Lets an idle pool thread receive the notifications that tell the pool's waiting acquires that
-/// they got their locks.
+/// Lets an idle pool thread read the socket on which waiting acquires are notified that they got
+/// their locks. An asynchronous acquire has no thread of its own that could read it.
 class GrantNotificationReceiver final : public Scheduler::IdleHandler {
  public:
   explicit GrantNotificationReceiver(NotificationSocket& socket)
@@ -69,21 +69,21 @@ void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
 void AsyncDriver::start() {
   auto due = first_step_.due;
   if (const MutexLock lock(mutex_); operation_) {
-    operation_->take_start_ticket(ticket_);
-    if (ticket_ && !ticket_->may_start()) due = Clock::now() + max_sleep;
+    operation_->take_start_ticket(start_ticket_);
+    if (start_ticket_ && !start_ticket_->may_start()) due = Clock::now() + max_sleep;
   }
   try {
     if (!schedule(Scheduler::Times::at(due))) on_stop();
   } catch (const std::exception&) {
     const MutexLock lock(mutex_);
-    ticket_.reset();
+    start_ticket_.reset();
     throw;
   }
 }
 
 void AsyncDriver::cancel() noexcept {
   // In a forked child, the operation belongs to the parent process.
-  if (generation_ != process_generation()) return;
+  if (process_generation_ != process_generation()) return;
   cancelled_.store(true);
   try {
     (void)schedule(Scheduler::Times::high_priority());
@@ -98,28 +98,29 @@ void AsyncDriver::abandon() noexcept {
   forsake();
   // Locking the mutex would deadlock in two cases: in a forked child, where the thread that holds
   // it does not exist, and inside a step that has called code which exits the process.
-  if (generation_ != process_generation() || stepping_thread_.load() == std::this_thread::get_id())
+  if (process_generation_ != process_generation() ||
+      stepping_thread_.load() == std::this_thread::get_id())
     return;
   // The operation may own this driver, so it is declared first and destroyed after the unlock.
   std::unique_ptr<BackgroundOperation> operation;
   const EventBuffer buffer;
   const MutexLock lock(mutex_);
-  ticket_.reset();
+  start_ticket_.reset();
   operation = std::move(operation_);
   if (operation && !has_ended_) operation->abandon();
 }
 
 std::optional<Scheduler::Times> AsyncDriver::run(const PoolTask& pool_task) {
   if (!operation_ || is_result_unwanted_.load()) return std::nullopt;
-  if (!is_current(pool_task)) {
+  if (!is_current_task(pool_task)) {
     // This task was woken while the operation was moving to another pool, so forward the wake-up to
     // the task in that pool.
     (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
-  if (ticket_ && !ticket_->may_start() && !cancelled_.load())
+  if (start_ticket_ && !start_ticket_->may_start() && !cancelled_.load())
     return Scheduler::Times::at(Clock::now() + max_sleep);
-  if (const auto next = has_ended_ ? std::nullopt : take_step()) return plan_next_step(*next);
+  if (const auto next = has_ended_ ? std::nullopt : run_one_step()) return plan_next_step(*next);
   report();
   return std::nullopt;
 }
@@ -128,7 +129,8 @@ std::optional<Scheduler::Times> AsyncDriver::run(const PoolTask& pool_task) {
 /// another pool.
 std::optional<Scheduler::Times> AsyncDriver::plan_next_step(const NextStep& next) {
   const bool must_wait = next.due > Clock::now();
-  if (must_wait || next.is_in_local_queue || next.server != first_step_.server) ticket_.reset();
+  if (must_wait || next.is_in_local_queue || next.server != first_step_.server)
+    start_ticket_.reset();
   if (next.socket != nullptr) {
     next.server->acquire_scheduler().set_idle_handler(
         [&] { return std::make_shared<GrantNotificationReceiver>(*next.socket); });
@@ -155,7 +157,7 @@ void AsyncDriver::on_stop() {
   }
 }
 
-std::optional<NextStep> AsyncDriver::take_step() {
+std::optional<NextStep> AsyncDriver::run_one_step() {
   std::optional<NextStep> next;
   stepping_thread_.store(std::this_thread::get_id());
   try {
@@ -167,10 +169,11 @@ std::optional<NextStep> AsyncDriver::take_step() {
   return next;
 }
 
-/// If the report throws, `operation_` stays set and the background thread retries later.
+/// If delivering the result throws, `operation_` stays set, so the pool thread tries to deliver it
+/// again later.
 void AsyncDriver::report() {
   has_ended_ = true;
-  ticket_.reset();
+  start_ticket_.reset();
   operation_->report(std::move(error_));
   operation_.reset();
 }
@@ -199,7 +202,7 @@ bool AsyncDriver::move_to_pool_of(Server& server, Scheduler::Times times) {
   }
 }
 
-bool AsyncDriver::is_current(const PoolTask& pool_task) {
+bool AsyncDriver::is_current_task(const PoolTask& pool_task) {
   const MutexLock lock(pool_mutex_);
   return pool_task_.lock().get() == &pool_task;
 }

@@ -38,7 +38,7 @@ class DeadlockWatch {
     std::shared_ptr<SingleLease> lease;
     /// The CAS id of the memcached item that says what this lock's holder is waiting for (its wait
     /// edge), or nullopt if no such item is known to exist.
-    std::optional<Cas> edge_cas = {};
+    std::optional<Cas> wait_edge_cas = {};
   };
   /// One step of a path through the wait-for graph: a lock, and the holder at which the path
   /// continues.
@@ -48,32 +48,34 @@ class DeadlockWatch {
 
     bool operator==(const PathStep& other) const { return holder == other.holder; }
   };
-  enum class EdgeChange { write, remove };
+  enum class WaitEdgeUpdate { write, remove };
 
-  void add(const std::shared_ptr<KeyLease>& lease);
-  void send(EdgeChange change);
-  void send(EdgeChange change, Server& server, std::span<HeldLock* const> locks);
+  void add_held_lock(const std::shared_ptr<KeyLease>& lease);
+  void update_wait_edges(WaitEdgeUpdate update);
+  void update_wait_edges(WaitEdgeUpdate update, Server& server, std::span<HeldLock* const> locks);
   /// Returns the path from the wanted lock, through other threads, to a lock that this thread
   /// holds. Returns an empty path if there is no such cycle.
   [[nodiscard]] std::vector<PathStep> find_cycle() const;
   [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
-  /// Returns the first of `holders` that has published that it is waiting, and the lock that it is
-  /// waiting for.
+  /// Finds the first of `holders` that is itself waiting for a lock, according to the wait edges in
+  /// memcached. Returns its acquisition id and the key that it is waiting for.
   [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting_holder(
       const Key& lock, std::span<const std::string> holders) const;
-  [[nodiscard]] const HeldLock* find_held(const std::string& acquisition_id) const;
-  [[nodiscard]] std::string describe(std::span<const PathStep> cycle) const;
+  [[nodiscard]] const HeldLock* find_held_lock(const std::string& acquisition_id) const;
+  [[nodiscard]] std::string describe_cycle(std::span<const PathStep> cycle) const;
 
-  [[nodiscard]] const std::string& prefix() const { return wanted_->cluster->options().prefix; }
+  [[nodiscard]] const std::string& prefix() const {
+    return wanted_lock_->cluster->options().prefix;
+  }
   [[nodiscard]] Server& server_for_key(const Key& lock) const {
-    return wanted_->cluster->server_of(lock);
+    return wanted_lock_->cluster->server_of(lock);
   }
 
-  const SharedSpec wanted_;
-  const unsigned generation_ = process_generation();
+  const SharedSpec wanted_lock_;
+  const unsigned process_generation_ = process_generation();
   const Clock::time_point started_ = Clock::now();
   Clock::time_point next_check_ = Clock::time_point::max();
-  std::vector<HeldLock> held_;
+  std::vector<HeldLock> held_locks_;
 };
 
 }  // namespace memcachedlock::detail

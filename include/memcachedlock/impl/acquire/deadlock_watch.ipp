@@ -29,34 +29,34 @@ constexpr std::size_t max_cycle_length = 64;
 }  // namespace
 
 DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> acquired_keys)
-    : wanted_(std::move(wanted)) {
-  for (const auto& lease : own_leases()) add(lease);
+    : wanted_lock_(std::move(wanted)) {
+  for (const auto& lease : own_leases()) add_held_lock(lease);
   for (const KeyHold& key : acquired_keys) {
-    if (key.kind == KeyHold::Kind::acquired) add(key.lease);
+    if (key.kind == KeyHold::Kind::acquired) add_held_lock(key.lease);
   }
-  if (!held_.empty()) next_check_ = started_ + first_deadlock_check_delay;
+  if (!held_locks_.empty()) next_check_ = started_ + first_deadlock_check_delay;
 }
 
 DeadlockWatch::~DeadlockWatch() {
   // In a forked child, the wait edges belong to the parent.
-  if (generation_ != process_generation()) return;
+  if (process_generation_ != process_generation()) return;
   try {
-    send(EdgeChange::remove);
+    update_wait_edges(WaitEdgeUpdate::remove);
   } catch (const std::exception&) {
     // The request failed or memory ran out. The edges expire on their own.
   }
 }
 
-/// Adds a held lock for which this thread will publish what it is waiting for. Other clients look
-/// up the wanted key with their own server list and prefix, so a held lock is added only if it
-/// shares both with the wanted lock. Majority locks are skipped, because only fail-open locks break
-/// deadlocks, and they never wait for a majority lock.
-void DeadlockWatch::add(const std::shared_ptr<KeyLease>& lease) {
+/// Adds a lock that this thread holds, so that its waiters can find out which key this thread is
+/// waiting for. Those waiters look that key up with their own server list and key prefix, so the
+/// lock is added only if it uses the same list and prefix as the wanted key. Majority locks are
+/// skipped, because only fail-open locks break deadlocks, and they never wait for a majority lock.
+void DeadlockWatch::add_held_lock(const std::shared_ptr<KeyLease>& lease) {
   const Cluster& cluster = *lease->spec().cluster;
   const bool is_same_namespace =
-      cluster.name() == wanted_->cluster->name() && cluster.options().prefix == prefix();
+      cluster.name() == wanted_lock_->cluster->name() && cluster.options().prefix == prefix();
   if (is_same_namespace && !lease->spec().is_majority())
-    held_.push_back({std::static_pointer_cast<SingleLease>(lease)});
+    held_locks_.push_back({std::static_pointer_cast<SingleLease>(lease)});
 }
 
 std::optional<std::string> DeadlockWatch::check() {
@@ -64,74 +64,76 @@ std::optional<std::string> DeadlockWatch::check() {
   if (now < next_check_) return std::nullopt;
   next_check_ = now + std::min<Clock::duration>(now - started_, max_deadlock_check_interval);
   // A forked child holds no locks, so it cannot be part of a cycle.
-  if (generation_ != process_generation()) return std::nullopt;
+  if (process_generation_ != process_generation()) return std::nullopt;
 
   const NoCancellation no_cancellation;
   const EventBuffer buffer;
   try {
-    // Write our edges before reading the others, so that at least the last thread to join a cycle
-    // sees all of its edges.
-    send(EdgeChange::write);
+    // Publish what this thread is waiting for before reading what the other threads are waiting
+    // for. The last thread to enter a deadlock is then certain to see the whole cycle.
+    update_wait_edges(WaitEdgeUpdate::write);
     // The edges are not read atomically, so a single pass may combine waits that never overlapped.
     // A cycle therefore counts only if two consecutive passes find it.
     const std::vector<PathStep> cycle = find_cycle();
     if (cycle.empty() || cycle != find_cycle()) return std::nullopt;
-    return describe(cycle);
+    return describe_cycle(cycle);
   } catch (const Error&) {
     // Keep waiting. If the wanted key's own server is failing, the acquire will notice that itself.
     return std::nullopt;
   }
 }
 
-void DeadlockWatch::send(EdgeChange change) {
+void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update) {
   GroupedBy<Server, HeldLock*> by_server;
-  for (HeldLock& held_lock : held_) {
-    if (change == EdgeChange::write || held_lock.edge_cas)
+  for (HeldLock& held_lock : held_locks_) {
+    if (update == WaitEdgeUpdate::write || held_lock.wait_edge_cas)
       group_of(server_for_key(held_lock.lease->spec().key), by_server).push_back(&held_lock);
   }
   if (by_server.empty()) return;
 
   const NoCancellation no_cancellation;
-  const auto breaker_scope = wanted_->breaker_scope();
+  const auto breaker_scope = wanted_lock_->breaker_scope();
   for (auto& group : by_server) {
-    for_each_chunk(group.second, Server::max_locks_per_request,
-                   [&](std::span<HeldLock*> chunk) { send(change, *group.first, chunk); });
+    for_each_chunk(group.second, Server::max_locks_per_request, [&](std::span<HeldLock*> chunk) {
+      update_wait_edges(update, *group.first, chunk);
+    });
   }
 }
 
-/// Writes or removes the wait edges of `locks`. A CAS id from before a server restart could match a
-/// different version of an item, but that is harmless here, because only this thread writes these
-/// items.
-void DeadlockWatch::send(EdgeChange change, Server& server, std::span<HeldLock* const> locks) {
-  std::vector<std::string> names;
+/// Writes or removes, for each of `locks`, the memcached item that says which key this thread is
+/// waiting for. CAS ids start over when memcached restarts, so a stale id could match by accident.
+/// That is harmless here, because only this thread writes these items.
+void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update, Server& server,
+                                      std::span<HeldLock* const> locks) {
+  std::vector<std::string> edge_keys;
   for (const HeldLock* held_lock : locks)
-    names.push_back(wait_edge_name(prefix(), held_lock->lease->acquisition_id()));
+    edge_keys.push_back(wait_edge_name(prefix(), held_lock->lease->acquisition_id()));
 
   std::vector<Connection::Write> writes;
   for (std::size_t index = 0; index < locks.size(); ++index) {
-    const std::optional<Cas>& stored_cas = locks[index]->edge_cas;
-    const auto command = change == EdgeChange::remove ? Server::Command::remove
-                         : stored_cas                 ? Server::Command::cas
-                                                      : Server::Command::add;
-    writes.push_back({.key = names[index],
+    const std::optional<Cas>& stored_cas = locks[index]->wait_edge_cas;
+    const auto command = update == WaitEdgeUpdate::remove ? Server::Command::remove
+                         : stored_cas                     ? Server::Command::cas
+                                                          : Server::Command::add;
+    writes.push_back({.key = edge_keys[index],
                       .command = command,
-                      .value = WaitEdge{wanted_->key.item()}.encode(),
+                      .value = WaitEdge{wanted_lock_->key.item()}.encode(),
                       .expiry = wait_edge_ttl_seconds,
                       .cas = stored_cas.value_or(Cas{})});
   }
 
-  const auto found = server.write_and_read_items(writes, wanted_->key.text());
+  const auto found = server.write_and_read_items(writes, wanted_lock_->key.text());
   for (std::size_t index = 0; index < locks.size(); ++index)
-    locks[index]->edge_cas =
+    locks[index]->wait_edge_cas =
         found[index].lock ? std::optional(found[index].lock->cas) : std::nullopt;
 }
 
 std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
   std::vector<PathStep> path;
-  for (Key lock = wanted_->key; path.size() < max_cycle_length;) {
+  for (Key lock = wanted_lock_->key; path.size() < max_cycle_length;) {
     const std::vector<std::string> holders = holders_of(lock);
     const auto own_holder =
-        std::ranges::find_if(holders, [&](const auto& id) { return find_held(id); });
+        std::ranges::find_if(holders, [&](const auto& id) { return find_held_lock(id); });
     if (own_holder != holders.end()) {
       // A thread that waits for its own lock is a usage error, which has a separate warning.
       if (path.empty()) break;
@@ -141,10 +143,10 @@ std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
 
     auto waiting = first_waiting_holder(lock, holders);
     if (!waiting) break;  // No holder is waiting, so the lock will eventually be released.
-    PathStep link{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
+    PathStep path_step{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
     // This cycle does not include the calling thread, so the threads in it must break it.
-    if (std::ranges::find(path, link) != path.end()) break;
-    path.push_back(std::move(link));
+    if (std::ranges::find(path, path_step) != path.end()) break;
+    path.push_back(std::move(path_step));
   }
   return {};
 }
@@ -160,15 +162,15 @@ std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
 
 std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
     const Key& lock, std::span<const std::string> holders) const {
-  std::vector<std::string> names;
+  std::vector<std::string> edge_keys;
   for (const std::string& holder :
        holders.first(std::min(holders.size(), Server::max_locks_per_request)))
-    names.push_back(wait_edge_name(prefix(), holder));
-  if (names.empty()) return std::nullopt;
+    edge_keys.push_back(wait_edge_name(prefix(), holder));
+  if (edge_keys.empty()) return std::nullopt;
 
   std::vector<Connection::Write> reads;
-  for (const std::string& name : names) reads.push_back({.key = name});
-  const auto found = server_for_key(lock).write_and_read_items(reads, wanted_->key.text());
+  for (const std::string& name : edge_keys) reads.push_back({.key = name});
+  const auto found = server_for_key(lock).write_and_read_items(reads, wanted_lock_->key.text());
 
   for (std::size_t index = 0; index < found.size(); ++index) {
     const auto edge = found[index].lock ? WaitEdge::parse(found[index].lock->value) : std::nullopt;
@@ -178,20 +180,21 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
   return std::nullopt;
 }
 
-const DeadlockWatch::HeldLock* DeadlockWatch::find_held(const std::string& acquisition_id) const {
-  const auto found = std::ranges::find_if(held_, [&](const HeldLock& held_lock) {
+const DeadlockWatch::HeldLock* DeadlockWatch::find_held_lock(
+    const std::string& acquisition_id) const {
+  const auto found = std::ranges::find_if(held_locks_, [&](const HeldLock& held_lock) {
     return held_lock.lease->acquisition_id() == acquisition_id && held_lock.lease->is_held();
   });
-  return found != held_.end() ? &*found : nullptr;
+  return found != held_locks_.end() ? &*found : nullptr;
 }
 
-std::string DeadlockWatch::describe(std::span<const PathStep> cycle) const {
+std::string DeadlockWatch::describe_cycle(std::span<const PathStep> cycle) const {
   std::string text = "this thread waits for ";
-  for (const PathStep& link : cycle.first(cycle.size() - 1))
-    text += fmt::format("\"{}\", whose holder waits for ", link.lock.text());
+  for (const PathStep& path_step : cycle.first(cycle.size() - 1))
+    text += fmt::format("\"{}\", whose holder waits for ", path_step.lock.text());
   // The path contains only memcached item names, which may be hashes of the keys. This thread holds
   // the last lock, so its readable key is taken from the lease.
-  const HeldLock* const held = find_held(cycle.back().holder);
+  const HeldLock* const held = find_held_lock(cycle.back().holder);
   const Key& last = held != nullptr ? held->lease->spec().key : cycle.back().lock;
   return text + fmt::format("\"{}\", which this thread holds", last.text());
 }

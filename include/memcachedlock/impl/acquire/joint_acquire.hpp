@@ -58,9 +58,10 @@ class JointAcquire {
   struct RetryNow {};
   using Result = std::variant<Acquired, Contender::Contended, Contender::BlockedByGuard,
                               Contender::CompactionDelay, Busy, RetryNow>;
-  /// Makes one attempt (see Contender::try_acquire()). If another thread has handed the lock over,
-  /// accepts that lock instead (see Contender::receive()).
-  Result try_acquire(Contender::QueueJoinPolicy queueing, HandedOverLock* handed_over);
+  /// Makes one attempt (see Contender::try_acquire()). If another thread of this process has passed
+  /// the lock directly to this acquire (`handed_over`), accepts that lock instead (see
+  /// Contender::receive()).
+  Result try_acquire(Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over);
 
   /// Returns the lock, routed to the server at which the key is acquired first.
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
@@ -79,8 +80,8 @@ class JointAcquire {
   [[nodiscard]] bool is_held_at_first_server_only() const noexcept {
     return first_home_.has_value();
   }
-  /// Whether the acquire has joined the queue in memcached, and so may be notified when it gets the
-  /// lock.
+  /// Whether the acquire is in the lock's queue of waiters in memcached. Only then can another
+  /// client notify it that it got the lock.
   [[nodiscard]] bool is_queued() const {
     return !first_home_ && contender_ && contender_->is_queued();
   }
@@ -100,18 +101,18 @@ class JointAcquire {
   void forget() noexcept;
 
  private:
-  Result try_acquire_at_all_servers(Contender::QueueJoinPolicy queueing,
+  Result try_acquire_at_all_servers(Contender::QueueJoinPolicy join_policy,
                                     HandedOverLock* handed_over);
   /// Handles the response from the key's first server. Returns nullopt if another request must
   /// follow immediately.
-  std::optional<Result> handle_result(Contender::Attempt attempt);
+  std::optional<Result> handle_first_server_result(Contender::Attempt attempt);
   std::optional<Result> try_acquire_at_second_server();
-  std::optional<Result> handle_second_result(Contender::Attempt attempt);
-  std::optional<Result> try_acquire_at_first_server(Contender::QueueJoinPolicy queueing,
+  std::optional<Result> handle_second_server_result(Contender::Attempt attempt);
+  std::optional<Result> try_acquire_at_first_server(Contender::QueueJoinPolicy join_policy,
                                                     HandedOverLock* handed_over);
-  /// Restarts the acquire at `where`. If `where` is null, uses the server that stores the key
-  /// according to the client's current server list.
-  void switch_to(Server* where);
+  /// Restarts the acquire at `new_server`. If `new_server` is null, uses the server that stores the
+  /// key according to the client's current server list.
+  void restart_at_server(Server* new_server);
 
   RoutedLock lock_;
   const OwnerId owner_;

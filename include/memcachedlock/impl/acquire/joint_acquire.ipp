@@ -52,33 +52,34 @@ Contender& JointAcquire::contender() {
   return *contender_;
 }
 
-JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy queueing,
+JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_policy,
                                                HandedOverLock* handed_over) {
   try {
-    return try_acquire_at_all_servers(queueing, handed_over);
+    return try_acquire_at_all_servers(join_policy, handed_over);
   } catch (const Unavailable&) {
     // The server is unreachable, but the key may no longer be stored there. Refresh the server
-    // list, and retry if it has changed. Also retry if the list is unchanged but does not assign
-    // the key to this server, which happens if the list changed before we were redirected here.
+    // list, and retry if it has changed. Also retry if the refresh changes nothing but the list
+    // assigns the key to another server. In that case the client already had the new list when an
+    // outdated redirect sent this acquire to the unreachable server.
     Cluster& cluster = *lock_->cluster;
     const bool has_server_list_changed =
         cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();
     if (!has_server_list_changed && cluster.membership().is_home(server(), lock_->key)) throw;
 
     release_at_first_server();
-    switch_to(nullptr);
-    return try_acquire_at_all_servers(queueing, nullptr);
+    restart_at_server(nullptr);
+    return try_acquire_at_all_servers(join_policy, nullptr);
   }
 }
 
-JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::QueueJoinPolicy queueing,
-                                                              HandedOverLock* handed_over) {
+JointAcquire::Result JointAcquire::try_acquire_at_all_servers(
+    Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
   if (handed_over != nullptr && &handed_over->server() != &lock_.server())
-    switch_to(&handed_over->server());
-  for (int tries = 0; tries < max_redirects; ++tries) {
-    auto result = first_home_
-                      ? try_acquire_at_second_server()
-                      : try_acquire_at_first_server(queueing, std::exchange(handed_over, nullptr));
+    restart_at_server(&handed_over->server());
+  for (int redirects = 0; redirects < max_redirects; ++redirects) {
+    auto result =
+        first_home_ ? try_acquire_at_second_server()
+                    : try_acquire_at_first_server(join_policy, std::exchange(handed_over, nullptr));
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
@@ -86,30 +87,32 @@ JointAcquire::Result JointAcquire::try_acquire_at_all_servers(Contender::QueueJo
 }
 
 std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
-    Contender::QueueJoinPolicy queueing, HandedOverLock* handed_over) {
+    Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
   const bool is_pinned_to_server =
       handed_over != nullptr || has_prefetched_response() || is_queued();
-  if (!is_pinned_to_server && !lock_.is_current()) switch_to(nullptr);
+  if (!is_pinned_to_server && !lock_.is_current()) restart_at_server(nullptr);
   // Create the contender before calling take(). If contender() threw after take(), nobody would
   // release the handed-over lock.
   Contender& first = contender();
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
-  return handle_result(handed_over != nullptr ? first.receive(handed_over->take())
-                                              : first.try_acquire(queueing));
+  return handle_first_server_result(handed_over != nullptr ? first.receive(handed_over->take())
+                                                           : first.try_acquire(join_policy));
 }
 
-std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(
+    Contender::Attempt attempt) {
   if (auto* const granted = std::get_if<Granted>(&attempt))
     return Acquired{std::move(*granted), {}};
   if (auto* const contended = std::get_if<Contender::Contended>(&attempt)) {
     return std::move(*contended);
   }
-  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
+  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&attempt))
+    return *blocked_by_guard;
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&attempt)) return *delay;
-  if (auto* const first_home = std::get_if<Contender::NeedsSecondServer>(&attempt)) {
-    first_home_ = std::move(*first_home);
+  if (auto* const needs_second_server = std::get_if<Contender::NeedsSecondServer>(&attempt)) {
+    first_home_ = std::move(*needs_second_server);
   } else if (const auto* const redirect = std::get_if<Contender::NeedsOtherServerFirst>(&attempt)) {
-    switch_to(redirect->where);
+    restart_at_server(redirect->where);
   }
   return std::nullopt;
 }
@@ -119,29 +122,31 @@ std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attem
 /// acquire starts over once two thirds of that lease have passed.
 std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server() {
   assert(first_home_ && first_home_->other != nullptr);
-  Server& other = *first_home_->other;
+  Server& second_server = *first_home_->other;
   if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
     release_at_first_server();
-    switch_to(nullptr);
+    restart_at_server(nullptr);
     return std::nullopt;
   }
 
   LockRequest second = lock_request();
-  second.lock = RoutedLock(lock_.spec(), other);
+  second.lock = RoutedLock(lock_.spec(), second_server);
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
-  // Normally the first server's fencing token is passed on to the second server. If the server list
-  // change is already complete (`is_first_server_obsolete`), the old server's token may belong to a
-  // holder whose lease has expired, so it is not passed on.
+  // A named owner should have the same fencing token at both servers, so the token from the first
+  // server is sent to the second. The exception is a first server that no longer stores the key
+  // because the server list change is complete. Its token may belong to a holder whose lease has
+  // expired.
   const FencingToken carried_token = first_home_->is_first_server_obsolete
                                          ? FencingToken{}
                                          : first_home_->first.named_owner_token();
   contender.home_servers().set_first_server(first_home_->first.home, first_home_->floor,
                                             {carried_token, first_home_->first.end()});
-  return handle_second_result(contender.try_acquire({.until = Contender::do_not_queue}));
+  return handle_second_server_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
-std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
+    Contender::Attempt attempt) {
   // The lease at the first server must still be valid when the second server grants the lock.
   // Otherwise another client may have held the key between the two leases.
   auto* const granted = std::get_if<Granted>(&attempt);
@@ -150,10 +155,10 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender
       if (granted != nullptr) granted->remove_async();
       return Busy{{}};  // The next attempt starts over at the first server.
     }
-    Acquired held{std::move(first_home_->first), {}};
-    if (granted != nullptr) held.second = std::move(*granted);
+    Acquired acquired{std::move(first_home_->first), {}};
+    if (granted != nullptr) acquired.second = std::move(*granted);
     first_home_.reset();
-    return held;
+    return acquired;
   }
 
   const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
@@ -163,33 +168,36 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_server_pause)};
   }
 
-  Server& other = *first_home_->other;
+  Server& second_server = *first_home_->other;
   release_at_first_server();
-  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
+  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&attempt))
+    return *blocked_by_guard;
   if (!is_held_by_other) {
     // The server list has changed again, so start over with the current list.
-    switch_to(nullptr);
+    restart_at_server(nullptr);
     return std::nullopt;
   }
 
-  // Another client holds the key at the second server. If this acquire may wait, it gets here only
-  // after the server list change is complete, so it needs only the second server and queues there.
-  if (may_wait) switch_to(&other);
+  // Another client holds the key at the second server. An acquire that may wait reaches this point
+  // only if the server list change is complete. The second server is then the key's only server, so
+  // the acquire switches to it and waits in the queue there.
+  if (may_wait) restart_at_server(&second_server);
   return Busy{{}};
 }
 
-void JointAcquire::switch_to(Server* where) {
+void JointAcquire::restart_at_server(Server* new_server) {
   dequeue_async();
   contender_.reset();
-  lock_ = where != nullptr ? RoutedLock(lock_.spec(), *where) : RoutedLock(lock_.spec());
+  lock_ = new_server != nullptr ? RoutedLock(lock_.spec(), *new_server) : RoutedLock(lock_.spec());
 }
 
 std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
   return contender_ ? contender_->detach_queue_entry() : std::nullopt;
 }
 
-/// Takes over the place in the queue in memcached that another thread has left behind. A place at a
-/// different server or for a different lock mode is useless to this acquire, so it is removed.
+/// Takes over the position in the lock's queue in memcached from a thread of this process that has
+/// stopped waiting. A position at a different server or for a different lock mode is useless to
+/// this acquire, so it is removed.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.is_usable_for(lock_)) {
     contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));

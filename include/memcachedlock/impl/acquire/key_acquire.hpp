@@ -30,8 +30,8 @@ struct KeyHold {
     acquired,
     /// The owner already held `lease` and has acquired it reentrantly.
     reentered,
-    /// The caller proceeds without the lock. `lease` is null, unless this acquire was nested in one
-    /// whose lease was lost, in which case it is that lease.
+    /// The caller proceeds without the lock. `lease` is null, unless the owner already held the key
+    /// in an enclosing call and lost that lease. `lease` is then the lost lease.
     unprotected
   };
   Kind kind = Kind::none;
@@ -61,8 +61,8 @@ class KeyAcquire : public Operation {
   /// Breaks a deadlock by letting a fail-open lock proceed unlocked. `cycle` describes which
   /// threads are waiting for which keys.
   void proceed_after_deadlock(std::string_view cycle);
-  /// Makes this acquire continue an earlier wait, so that observer events cover both as one wait.
-  /// Must be called before the first step.
+  /// Takes over the start time and contention state of an earlier acquire by the same call, so that
+  /// the observer sees one continuous wait instead of two. Must be called before the first step.
   void resume(Clock::time_point started, bool is_contended) noexcept {
     started_ = std::min(started_, started);
     is_contended_ = is_contended;
@@ -73,10 +73,10 @@ class KeyAcquire : public Operation {
   [[nodiscard]] const KeyHold& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
-  /// Returns the time until which a restart guard or an outage blocks the acquire, or nullopt if
-  /// neither does.
+  /// Returns when the acquire may try again, if it is waiting for an outage to end or for earlier
+  /// leases to expire after a restart or flush (the restart guard). Otherwise returns nullopt.
   [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
-    return guarded_until_ > Clock::now() ? std::optional(guarded_until_) : std::nullopt;
+    return blocked_until_ > Clock::now() ? std::optional(blocked_until_) : std::nullopt;
   }
   /// Returns the server that the next step contacts.
   [[nodiscard]] virtual Server& server() const = 0;
@@ -101,7 +101,7 @@ class KeyAcquire : public Operation {
   bool detect_fork() noexcept;
   enum class Reentry {
     none,     ///< The owner does not hold the key, or no longer holds it.
-    busy,     ///< Another thread of the owner is resuming a lease that was kept reserved.
+    busy,     ///< Another thread of the owner is turning a reservation into a held lease.
     guarded,  ///< A reentrant acquire must wait for the restart guard until guarded_until().
     paused,   ///< A reentrant acquire must wait for the restart pause until guarded_until().
     entered
@@ -115,7 +115,7 @@ class KeyAcquire : public Operation {
   /// Completes the acquire without the lock, and stores the current exception in
   /// WaitContext::deferred so that the caller can report it later. Returns false without doing
   /// anything if `deferred` is null or memory runs out.
-  [[nodiscard]] bool defer_outcome() {
+  [[nodiscard]] bool defer_outage_report() {
     if (wait_.deferred == nullptr) return false;
     try {
       wait_.deferred->push_back({routed_lock(), started_, is_contended_, std::current_exception()});
@@ -136,7 +136,7 @@ class KeyAcquire : public Operation {
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
-  void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
+  void set_guarded_until(Clock::time_point time) noexcept { blocked_until_ = time; }
 
  private:
   /// Completes a reentrant acquire by sharing `held`, the owner's existing lease. The caller must
@@ -144,8 +144,9 @@ class KeyAcquire : public Operation {
   /// it again. Returns `none` if the lease is no longer held. Throws if a necessary lease extension
   /// fails.
   [[nodiscard]] Reentry share_lease(const std::shared_ptr<KeyLease>& held);
-  /// Makes sure that the existing lease `held` is long enough for this reentrant acquire, and that
-  /// it satisfies this acquire's restart guard setting.
+  /// Makes sure that the existing lease `held` is long enough for this reentrant acquire, and
+  /// checks whether this acquire's RestartGuard option requires a wait after a recent restart or
+  /// flush.
   [[nodiscard]] Reentry prepare_to_share_lease(const std::shared_ptr<KeyLease>& held);
   /// Registers a new lease in the ReentryTable. Returns the lease through which the owner holds the
   /// key, which differs from `lease` if another thread of the owner registered one first.
@@ -161,12 +162,12 @@ class KeyAcquire : public Operation {
   const OwnerId& owner_;
   WaitContext& wait_;
   Clock::time_point started_ = Clock::now();
-  unsigned generation_ = process_generation();
-  Clock::time_point guarded_until_{};
+  unsigned process_generation_ = process_generation();
+  Clock::time_point blocked_until_{};
   bool is_contended_ = false;
-  bool has_warned_of_guard_ = false;
-  // Whether warn_of_nested_wait() may still warn. Cleared once it has warned, or has found no
-  // reason to.
+  bool has_warned_of_restart_guard_ = false;
+  // Whether the warning about waiting while holding another lock may still be issued. Cleared once
+  // it was issued, or if the thread holds no other lock or is waiting for itself.
   bool may_warn_of_nested_wait_ = true;
   // The thread's own lease that blocks this acquire, if one was found.
   std::shared_ptr<KeyLease> blocking_own_lease_;

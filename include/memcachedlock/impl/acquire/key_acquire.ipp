@@ -1,7 +1,7 @@
-// The parts of acquiring a key that do not depend on how it is stored. reenter() runs first and
-// lets an owner that already holds the key share its lease. Otherwise the subclass sends requests
-// to memcached and finishes with succeed() or, for a fail-open lock, with proceed_unlocked(). The
-// rest of the file emits the events and warnings of a wait.
+// The parts of acquiring a key that single-server locks and majority locks have in common.
+// reenter() runs first and lets an owner that already holds the key share its lease. Otherwise the
+// subclass sends requests to memcached and finishes with succeed() or, for a fail-open lock, with
+// proceed_unlocked(). The rest of the file emits the events and warnings of a wait.
 #include "key_acquire.hpp"
 
 #include <algorithm>
@@ -24,10 +24,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether a nested acquire may lock the key from scratch after the enclosing lease was
-/// lost. No application code may have seen the lost lease. The lease must also have ended before
-/// its full duration, unless the nested acquire has been waiting for an outage or a restart guard,
-/// during which the lease may simply have expired.
+/// Returns whether a nested acquire may lock the key again after the enclosing call lost its lease.
+/// This requires that no application code has seen the lost lease, and that the application is not
+/// to blame for the loss. That is the case if the lease ended before its configured duration, or if
+/// the nested acquire had to wait because memcached was down, restarted or flushed.
 bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
                                     : lost.has_ended_early_while_unexposed();
@@ -53,7 +53,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   {
     const EventBuffer buffer;
     const bool is_blocking_call = wait_.mode == WaitMode::thread;
-    if (is_blocking_call && is_contended_) attribute_loss_to_wait(spec(), Clock::now() - started_);
+    if (is_blocking_call && is_contended_)
+      record_wait_as_loss_cause(spec(), Clock::now() - started_);
     next = advance(cancelled);
     if (is_blocking_call && is_contended_ && next) {
       warn_of_self_wait();
@@ -66,8 +67,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
 /// An observer may call fork() and return in the child. The child must start over, because the
 /// acquire's queue positions and leases belong to the parent, as do the threads that would wake it.
 bool KeyAcquire::detect_fork() noexcept {
-  if (generation_ == process_generation()) return false;
-  generation_ = process_generation();
+  if (process_generation_ == process_generation()) return false;
+  process_generation_ = process_generation();
   reset_after_fork();
   result_ = {};
   return true;
@@ -83,10 +84,10 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
 
-  // The enclosing lease was lost. Locking the key again now could violate the application's lock
-  // order, because the owner may have locked other keys since. So only a nested acquire that needs
-  // mutual exclusion (unlike a plain with_zlock()) tries that (PROTOCOL.md, "Rules of growing
-  // leases").
+  // If the enclosing call has lost its lease, locking the key again could violate the application's
+  // lock order, because the owner may have locked other keys since. A nested acquire takes that
+  // risk only if it needs mutual exclusion, which a plain with_zlock() does not (PROTOCOL.md,
+  // "Rules of growing leases").
   if (is_lost && spec().relies_on_lease && may_replace_lost_lease(*lease, wait_)) {
     give_up_if_unexposed(*lease);
     return Reentry::none;
@@ -107,8 +108,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
   const Reentry reentry = share_lease(lease);
-  // The lease ended while we were joining it, so start over. The recursion stops, because the next
-  // call finds the lease lost or no longer in the table.
+  // The owner's lease ended before this acquire could share it, so start over. The recursion stops,
+  // because the next call finds the lease lost or no longer in the table.
   if (reentry == Reentry::none) return reenter();
   if (reentry != Reentry::entered) return reentry;
 
@@ -123,7 +124,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& held) {
   // Undoes the increment of the hold count. If the owner has released all its other holds
   // meanwhile, ours is the last one, so the key must be released too.
-  const auto leave = [&] {
+  const auto undo_reentry = [&] {
     if (ReentryTable::instance().leave(owner_, held, ReleaseMode::to_release))
       (void)release({&held, 1}, {.await = Await::never});
   };
@@ -132,11 +133,11 @@ KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& hel
   try {
     reentry = prepare_to_share_lease(held);
   } catch (const std::exception&) {
-    leave();
+    undo_reentry();
     throw;
   }
   if (reentry != Reentry::entered) {
-    leave();
+    undo_reentry();
     return reentry;
   }
 
@@ -146,18 +147,22 @@ KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& hel
 }
 
 KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<KeyLease>& held) {
-  auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
-  const bool needs_stricter_guard = single != nullptr && single->lacks_restart_guard_of(spec());
+  auto* const single_lease = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
+  const bool needs_stricter_guard =
+      single_lease != nullptr && single_lease->lacks_restart_guard_of(spec());
   const auto admission =
-      needs_stricter_guard ? single->admit(spec()) : Admission{.is_admitted = true};
+      needs_stricter_guard ? single_lease->admit(spec()) : Admission{.is_admitted = true};
   const bool is_blocked = admission && !admission->is_admitted;
 
-  // If the enclosing lease was granted just after a restart or flush, it prevents the client that
-  // held the key before from restoring its lock. If this nested acquire waited only for the short
-  // restart pause, it could then run concurrently with that client, so it gives the lease up. If it
-  // waits for the full restart guard, that client's lease expires first, so it keeps the lease.
-  // Giving it up would let another writer take the key and then block on a row or mutex that the
-  // enclosing function holds.
+  // A restart or flush erases all locks, so another client may still believe that it holds this
+  // key. If our enclosing lease was granted just afterward, that client cannot restore its lock.
+  // There are two cases:
+  // 1. This acquire waits only for the 1.5 s in which earlier holders restore their locks (the
+  //    restart pause). It could then run concurrently with the other client, so it gives up the
+  //    enclosing lease to let that client restore its lock.
+  // 2. This acquire waits until all earlier leases have expired (the restart guard). That is safe,
+  //    so it keeps the enclosing lease. Otherwise another writer could take the key and then block
+  //    on a database row or mutex that our enclosing function holds.
   const bool blocks_earlier_holder = is_blocked && admission->is_restart_pause &&
                                      admission->is_after_restart_or_flush &&
                                      can_yield_lease(owner_, *held);
@@ -174,14 +179,14 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
     return Reentry::none;
   }
 
-  // The lease may have been lost by now, or another thread may be concurrently ending it in
-  // give_up_if_unexposed().
+  // Check that the lease is still held after preparing it, because it may have expired meanwhile,
+  // or another thread of the owner may be ending it in give_up_if_unexposed().
   if (!prepare_lease_for_reentry(spec(), held) || !held->is_held()) {
     give_up_if_unexposed(*held);
     return Reentry::none;
   }
 
-  if (needs_stricter_guard) single->enable_reclaim_after_restart();
+  if (needs_stricter_guard) single_lease->enable_reclaim_after_restart();
   return Reentry::entered;
 }
 
@@ -192,8 +197,9 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   try {
     for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
       if (const Reentry reentry = share_lease(held); reentry != Reentry::entered) {
-        // Our own lease was just granted, so a restart guard can block us here only if the server
-        // has restarted since. That restart has erased the other thread's lease.
+        // Any result other than `none` means that the acquire must wait because of a restart or
+        // flush. Our own lease was just granted without such a wait, so the restart is new, and it
+        // has erased the other thread's lease.
         if (reentry != Reentry::none) held->mark_lost();
         continue;
       }
@@ -246,8 +252,9 @@ void KeyAcquire::warn_of_self_wait() {
   if (!own_lease) return;
   // A reader may wait briefly just because another reader's request is in flight, which does not
   // deserve a warning.
-  const bool are_readers = spec().capacity == unlimited && own_lease->spec().capacity == unlimited;
-  if (are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
+  const bool both_are_readers =
+      spec().capacity == unlimited && own_lease->spec().capacity == unlimited;
+  if (both_are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
   blocking_own_lease_ = own_lease;
   const char* const advice = self_wait_advice(*own_lease, spec());
   own_lease->self_wait.advice = advice;
@@ -257,8 +264,9 @@ void KeyAcquire::warn_of_self_wait() {
 
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   constexpr std::chrono::seconds warn_after{3};
-  const auto own_lease =
-      may_warn_of_nested_wait_ && !blocking_own_lease_ ? latest_other_own_lease(spec()) : nullptr;
+  const auto own_lease = may_warn_of_nested_wait_ && !blocking_own_lease_
+                             ? newest_own_lease_on_other_lock(spec())
+                             : nullptr;
   may_warn_of_nested_wait_ = own_lease && Clock::now() < started_ + warn_after;
   if (may_warn_of_nested_wait_) due = std::min(due, started_ + warn_after);
   if (may_warn_of_nested_wait_ || !own_lease) return;
@@ -274,7 +282,7 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
 void KeyAcquire::warn_of_restart_guard() {
   const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
-  if (seconds_left == 0 || std::exchange(has_warned_of_guard_, true)) return;
+  if (seconds_left == 0 || std::exchange(has_warned_of_restart_guard_, true)) return;
   routed_lock().warn(
       WarningKind::restart_guard,
       "the restart guard delays \"{}\" for up to {} s: memcached is new or was "

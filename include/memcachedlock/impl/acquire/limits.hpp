@@ -1,4 +1,6 @@
 // Wait timeouts, and the errors for an acquire that is not allowed to wait or has waited too long.
+// The restart guard delays locks after a restart or flush of memcached until earlier leases have
+// expired.
 #pragma once
 
 #include <chrono>

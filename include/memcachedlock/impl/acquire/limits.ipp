@@ -13,17 +13,18 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether a quorum of a majority lock's servers is neither blocked by the restart guard
-/// nor known to be unresponsive.
+/// Returns whether enough of a majority lock's servers could grant it now. A server does not count
+/// if it is known to be unresponsive, or if it must wait for earlier leases to expire after a
+/// restart or flush (the restart guard).
 bool has_usable_quorum(const LockSpec& spec) {
-  std::size_t usable = 0;
+  std::size_t usable_servers = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     const RoutedLock replica(spec.replica(rank, RestartGuard::strict));
     if (restart_guard_left(replica).count() == 0 &&
         !replica.server().breaker().is_open_after_timeout())
-      ++usable;
+      ++usable_servers;
   }
-  return usable >= spec.quorum_size();
+  return usable_servers >= spec.quorum_size();
 }
 
 }  // namespace
@@ -33,7 +34,7 @@ std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
 }
 
 std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
-  const auto remaining_at =
+  const auto guard_time_left_at =
       [now = Clock::now()](const RoutedLock& routed) -> std::chrono::milliseconds {
     RestartTracker& tracker = routed.server().restart_tracker();
     if (!tracker.has_seen_metadata()) return {};
@@ -42,11 +43,11 @@ std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
     if (admission.is_admitted || admission.is_restart_pause) return {};
     return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
   };
-  if (!lock->is_majority()) return remaining_at(lock);
+  if (!lock->is_majority()) return guard_time_left_at(lock);
   std::chrono::milliseconds longest{0};
   for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    longest =
-        std::max(longest, remaining_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
+    longest = std::max(longest,
+                       guard_time_left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
   return longest;
 }
 

@@ -34,25 +34,28 @@ struct WaitContext {
   /// The thread_label() of the thread that started the acquire. Set only for event loops, whose
   /// steps run in other threads.
   std::string thread_label;
-  Clock::time_point paused_until = {};
-  /// Whether the acquire has waited for an outage to end, or has waited for the restart guard while
-  /// trying to reenter a key. An enclosing lease may have expired during such a wait.
+  Clock::time_point restart_pause_credited_until = {};
+  /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
+  /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
+  /// have expired during that wait.
   bool has_waited_for_server = false;
-  /// If non-null, failures caused by an outage are stored here instead of being reported. This is
-  /// used by calls that, during an outage, next wait for their turn among the calls of this
-  /// process. Such a call may still get the lock or be cancelled, so its outcome is not known yet.
+  /// If non-null, failures caused by an outage are stored here instead of being reported. It is set
+  /// for calls that fall back to running one at a time within this process during an outage. While
+  /// such a call waits to run, it may still get the lock or be cancelled, so it is too early to
+  /// report an outcome.
   std::vector<DeferredOutcome>* deferred = nullptr;
 
   /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
   /// against the wait timeout. During that pause, only earlier holders may lock, to restore the
-  /// locks that a restart or flush erased. Returns whether the acquire should wait. A callback in a
-  /// background thread must not, because those holders may need the thread to restore their locks.
+  /// locks that a restart or flush erased. Returns whether the acquire should wait. A callback in
+  /// one of the library's background threads must not wait, because this process may need that
+  /// thread to restore its own locks.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
     if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
-    const auto from = std::max(Clock::now(), paused_until);
-    if (!deadline || end <= from) return true;
-    deadline = std::max(*deadline, from) + (end - from);
-    paused_until = end;
+    const auto uncredited_from = std::max(Clock::now(), restart_pause_credited_until);
+    if (!deadline || end <= uncredited_from) return true;
+    deadline = std::max(*deadline, uncredited_from) + (end - uncredited_from);
+    restart_pause_credited_until = end;
     return true;
   }
   [[nodiscard]] bool is_over() const { return deadline && Clock::now() >= *deadline; }
@@ -70,8 +73,9 @@ struct NextStep {
   /// The socket on which the acquire is notified that it got the lock. The driver reads it until
   /// `due`. Null unless the acquire has joined the queue in memcached.
   NotificationSocket* socket = nullptr;
-  /// Whether the acquire has joined this process's queue of waiters for the key. From then on,
-  /// later acquires of the key cannot overtake it, so they may start.
+  /// Whether the acquire has joined this process's queue of waiters for the key. Its position is
+  /// then fixed, so the driver can start later asynchronous acquires of the key without breaking
+  /// FIFO order.
   bool is_in_local_queue = false;
 
   static NextStep now_at(Server& server) { return {Clock::now(), &server}; }

@@ -20,13 +20,14 @@ void give_up_if_unexposed(KeyLease& lease);
 /// lock order.
 [[nodiscard]] bool can_yield_lease(const OwnerId& owner, const KeyLease& lease);
 
-/// Gives up each of the owner's leases that satisfies can_yield_lease(), or that was lost before
-/// any application code saw it. Called after memcached was restarted or flushed.
+/// Gives up the owner's leases after memcached was restarted or flushed, so that a nested acquire
+/// can lock their keys again. Keeps any lease that application code has seen, and any held lease
+/// that is needed to preserve the lock order (see can_yield_lease()).
 void yield_outer_leases(const OwnerId& owner);
 
-/// Keeps the owner's ZLocks from expiring while a nested acquire waits for the restart guard. Also
-/// calls yield_outer_leases() if a lease was lost before any application code saw it. Returns when
-/// the next call is due.
+/// Keeps the owner's ZLocks from expiring while a nested acquire is delayed by a restart or flush
+/// of memcached. Also calls yield_outer_leases() if a lease was lost before any application code
+/// saw it. Returns when the next call is due.
 [[nodiscard]] Clock::time_point maintain_outer_leases(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

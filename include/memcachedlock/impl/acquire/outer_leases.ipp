@@ -17,26 +17,27 @@ namespace {
 /// key of an older lease and wait for the newer one, while the owner waits to get the older key
 /// back, which is a deadlock.
 Clock::time_point newest_exposed_lease_time(const OwnerId& owner) {
-  auto last = Clock::time_point::min();
+  auto newest_time = Clock::time_point::min();
   // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.
   for (const auto& leases :
        {ReentryTable::instance().leases_of(owner), leases_acquired_by_thread()}) {
     for (const auto& lease : leases) {
       const RenewalPolicy& policy = lease->renewal_policy();
-      if (lease->is_held() && !policy.is_unexposed()) last = std::max(last, policy.since());
+      if (lease->is_held() && !policy.is_unexposed())
+        newest_time = std::max(newest_time, policy.since());
     }
   }
-  return last;
+  return newest_time;
 }
 
-bool was_lost_unexposed(const std::shared_ptr<KeyLease>& lease) {
+bool was_lost_before_app_saw_it(const std::shared_ptr<KeyLease>& lease) {
   return lease->renewal_policy().is_unexposed() && !lease->is_held();
 }
 
 /// Extends all of the owner's ZLocks to their full length. Returns when the next extension is due.
 Clock::time_point extend_zlocks_of(const OwnerId& owner) {
-  // Skip automatically renewed leases, because extending them would override their
-  // LockOptions::max_hold.
+  // Skip automatically renewed leases, because extending them here could keep them alive beyond
+  // their LockOptions::max_hold.
   auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
     return lease->spec().type != LockType::zlock || lease->renewal_policy().is_renewed() ||
@@ -45,15 +46,15 @@ Clock::time_point extend_zlocks_of(const OwnerId& owner) {
   if (leases.empty()) return Clock::time_point::max();
 
   for (const auto& lease : leases) lease->renewal_policy().use_full_length();
-  try_to_extend(leases);
+  try_extend_to_full_length(leases);
   return next_extension_time(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace
 
 void give_up_if_unexposed(KeyLease& lease) {
-  // A waiting nested acquire calls this function on every poll. Each removal wakes the key's
-  // waiters, so removing an already ended lease again would make that acquire spin.
+  // Skip a lease that has already ended, to avoid a busy loop. A waiting nested acquire calls this
+  // function on every poll, and removing the lease again would wake that acquire for another poll.
   if (!lease.renewal_policy().is_unexposed() || lease.state() == KeyLease::State::ended) return;
 
   // Another thread of the owner may be reentering the lease concurrently. That thread marks the
@@ -73,10 +74,11 @@ bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
 /// The leases are given up together. If the owner gave up key A but kept key B, another client
 /// could take A and wait for B while the owner waits to get A back, which is a deadlock.
 void yield_outer_leases(const OwnerId& owner) {
-  const Clock::time_point last_exposed = newest_exposed_lease_time(owner);
+  const Clock::time_point newest_exposed_time = newest_exposed_lease_time(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
-    const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_exposed;
-    if (must_stay || !lease->renewal_policy().is_unexposed()) continue;
+    const bool is_needed_for_lock_order =
+        lease->is_held() && lease->renewal_policy().since() <= newest_exposed_time;
+    if (is_needed_for_lock_order || !lease->renewal_policy().is_unexposed()) continue;
 
     lease->self_wait.advice =
         "memcached was restarted or flushed, and an inner lock had to wait for the restart guard";
@@ -86,7 +88,7 @@ void yield_outer_leases(const OwnerId& owner) {
 
 Clock::time_point maintain_outer_leases(const OwnerId& owner) {
   const Clock::time_point next_extension = extend_zlocks_of(owner);
-  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_unexposed))
+  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_before_app_saw_it))
     yield_outer_leases(owner);
   return next_extension;
 }

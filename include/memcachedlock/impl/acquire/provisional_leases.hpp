@@ -13,22 +13,22 @@
 
 namespace memcachedlock::detail {
 
-/// Prepares an owner's lease for use by the nested acquire `inner`, and extends it if it is too
-/// short for that acquire. Returns false if the lease is lost, or if it is provisional and the
-/// extension failed. If the extension of a non-provisional lease fails, throws Unavailable or
-/// ServerError, and the lease keeps its old expiry.
-[[nodiscard]] bool prepare_lease_for_reentry(const LockSpec& inner,
+/// Prepares an owner's lease for use by the nested acquire `nested_spec`, and extends it if it is
+/// too short for that acquire. Returns false if the lease is lost. A failed extension also returns
+/// false if the lease is provisional (it started short, and no application code has seen it). For
+/// any other lease, a failed extension throws Unavailable or ServerError, and the lease keeps its
+/// old expiry.
+[[nodiscard]] bool prepare_lease_for_reentry(const LockSpec& nested_spec,
                                              const std::shared_ptr<KeyLease>& lease);
 
 /// Extends the calling thread's short provisional leases to their full duration before the thread
-/// acquires the fail-closed locks `wanted`. The leases still count as provisional, because no
-/// application code sees them. Each extension is tried once, and background renewal takes over if
-/// it fails.
+/// acquires the fail-closed locks `wanted`. Application code does not see the leases, so they
+/// remain provisional. Each extension is tried once, and background renewal takes over if it fails.
 void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait);
 
 /// Sorts `leases` by key and extends them to their full length. The caller must have called
 /// use_full_length() on their policies. A failed request is ignored, because the acquire can
 /// continue without the extension.
-void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases);
+void try_extend_to_full_length(std::vector<std::shared_ptr<KeyLease>>& leases);
 
 }  // namespace memcachedlock::detail

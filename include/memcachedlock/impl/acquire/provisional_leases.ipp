@@ -23,7 +23,7 @@ bool extend_to_full_length(KeyLeases leases, std::chrono::milliseconds min_lengt
 
 }  // namespace
 
-void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
+void try_extend_to_full_length(std::vector<std::shared_ptr<KeyLease>>& leases) {
   // Extending locks a mutex for each lease. All threads lock these mutexes in key order, which
   // prevents deadlock.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
@@ -34,10 +34,11 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   }
 }
 
-bool prepare_lease_for_reentry(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
+bool prepare_lease_for_reentry(const LockSpec& nested_spec,
+                               const std::shared_ptr<KeyLease>& lease) {
   RenewalPolicy& policy = lease->renewal_policy();
-  if (!policy.is_too_short_for(inner, lease->remaining())) {
-    if (inner.relies_on_lease && policy.is_unexposed()) policy.expose();
+  if (!policy.is_too_short_for(nested_spec, lease->remaining())) {
+    if (nested_spec.relies_on_lease && policy.is_unexposed()) policy.expose();
     return true;
   }
 
@@ -45,7 +46,8 @@ bool prepare_lease_for_reentry(const LockSpec& inner, const std::shared_ptr<KeyL
   // steps, and the extension would request only the next step.
   policy.use_full_length();
   try {
-    const auto min_length = inner.is_fail_open() ? policy.length() : inner.options.timeout;
+    const auto min_length =
+        nested_spec.is_fail_open() ? policy.length() : nested_spec.options.timeout;
     if (!extend_to_full_length({&lease, 1}, min_length)) return false;
   } catch (const std::exception&) {
     // The request failed or memory ran out.
@@ -74,7 +76,7 @@ void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitCon
 
   // An acquire with a wait timeout must not block on other servers, so it leaves the extension to
   // the next background renewal.
-  if (!leases.empty() && !wait.deadline) try_to_extend(leases);
+  if (!leases.empty() && !wait.deadline) try_extend_to_full_length(leases);
 }
 
 }  // namespace memcachedlock::detail

@@ -23,8 +23,8 @@
 
 namespace memcachedlock::detail {
 
-/// What happens to a lease when the owner releases its last hold. A reserved lease stays in the
-/// table.
+/// Whether the owner's outermost unlock releases the key or keeps it reserved for that owner. A
+/// reserved lease stays in the ReentryTable.
 enum class ReleaseMode { to_release, to_reserve };
 
 /// Maps an owner and a key to the owner's lease. Thread-safe. The table is sharded, so that threads
@@ -37,10 +37,12 @@ class ReentryTable {
   /// if the owner has none.
   struct EnterResult {
     std::shared_ptr<KeyLease> lease = {};
-    /// The lease has no other holds and was kept reserved for the owner, so the caller must resume
-    /// it. Until the caller calls put() or abort_resume(), nobody else may resume or release it.
+    /// The owner had released the lock but kept the key reserved, so the caller must turn the
+    /// reservation back into a held lease with resume_reservation(). Until the caller calls put()
+    /// or abort_resume(), nobody else may resume or release it.
     bool is_reserved = false;
-    /// Another thread of the owner is resuming the reservation: try again soon.
+    /// Another thread of the owner is turning the reservation back into a held lease, so the caller
+    /// should retry shortly.
     bool is_busy = false;
     /// The lease is lost, so its hold count was not incremented.
     bool is_lost = false;
@@ -49,23 +51,25 @@ class ReentryTable {
   /// WouldDeadlock if the mode in which the owner holds the lock does not allow reentry in the mode
   /// of `spec` (for example, exclusive inside shared).
   EnterResult enter(const LockSpec& spec, const OwnerId& owner);
-  /// Ends a failed attempt to resume a reservation. The reservation stays in the table if it is
-  /// still active.
+  /// Undoes enter() after a failed attempt to turn a reservation back into a held lease. The
+  /// reservation stays in the table if it is still active.
   void abort_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Whether the owner holds the lock, or has a reservation.
   bool has(const LockSpec& spec, const OwnerId& owner);
-  /// Returns all leases on which the owner has a hold, including lost ones. Scans the whole table.
+  /// Returns all leases that the owner has acquired and not yet released, including lost ones.
+  /// Scans the whole table.
   std::vector<std::shared_ptr<KeyLease>> leases_of(const OwnerId& owner);
-  /// Whether the lease has no holds and is no longer in the table, so the owner can never reenter
-  /// it.
-  bool is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
+  /// Whether every acquisition of the lease has been released and the lease is no longer in the
+  /// table, so the owner can never reenter it.
+  bool is_unused_and_unregistered(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Registers a new or resumed lease with one hold and returns it. If another thread of the owner
   /// has acquired the lock meanwhile, adds the hold to that thread's lease and returns that one
   /// instead.
   std::shared_ptr<KeyLease> put(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Removes one hold. Returns true if it was the last one, in which case the caller must release
   /// or reserve the lease.
-  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, ReleaseMode intent);
+  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
+             ReleaseMode release_mode);
   void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Sends a request to release the key if it is reserved for the owner.
   void drop_reservation(const LockSpec& spec, const OwnerId& owner);
@@ -74,31 +78,31 @@ class ReentryTable {
   struct OwnerAndLock;
   struct OwnerAndLockView {
     const LockSpec& lock;
-    std::uint64_t number;    // The owner's OwnerId::number().
-    std::string_view owner;  // The owner's name, which is empty for an unnamed owner.
+    std::uint64_t owner_number;  // The owner's OwnerId::number().
+    std::string_view owner;      // The owner's name, which is empty for an unnamed owner.
 
     OwnerAndLockView(const LockSpec& spec, const OwnerId& owner_id)
-        : lock(spec), number(owner_id.number()), owner(owner_id.name()) {}
-    OwnerAndLockView(const OwnerAndLock& name)
-        : lock(*name.lock), number(name.number), owner(name.owner) {}
+        : lock(spec), owner_number(owner_id.number()), owner(owner_id.name()) {}
+    OwnerAndLockView(const OwnerAndLock& table_key)
+        : lock(*table_key.lock), owner_number(table_key.owner_number), owner(table_key.owner) {}
     [[nodiscard]] std::size_t hash() const {
       return lock.lock_hash() ^ std::hash<std::string_view>{}(owner) ^
-             std::hash<std::uint64_t>{}(number);
+             std::hash<std::uint64_t>{}(owner_number);
     }
   };
   struct OwnerAndLock {
     SharedSpec lock;
-    std::uint64_t number;
+    std::uint64_t owner_number;
     std::string owner;
   };
   struct Hash {
     using is_transparent = void;
-    std::size_t operator()(const OwnerAndLockView& name) const { return name.hash(); }
+    std::size_t operator()(const OwnerAndLockView& table_key) const { return table_key.hash(); }
   };
   struct Equal {
     using is_transparent = void;
     bool operator()(const OwnerAndLockView& one, const OwnerAndLockView& other) const {
-      return one.number == other.number && one.owner == other.owner &&
+      return one.owner_number == other.owner_number && one.owner == other.owner &&
              one.lock.is_same_lock(other.lock) &&
              one.lock.is_majority() == other.lock.is_majority();
     }
@@ -108,7 +112,9 @@ class ReentryTable {
     Mutex mutex{Mutex::reentry};
     Leases leases MCL_GUARDED_BY(mutex);
   };
-  Shard& shard(const OwnerAndLockView& name) { return shards_[name.hash() % shards_.size()]; }
+  Shard& shard(const OwnerAndLockView& table_key) {
+    return shards_[table_key.hash() % shards_.size()];
+  }
 
   std::array<Shard, 32> shards_;
 };

@@ -42,10 +42,10 @@ SingleLease& as_single_lease(KeyLease& lease) {
 
 /// Throws WouldDeadlock or SlotsDiffer, for an owner that tries to reenter a lock in an
 /// incompatible mode (for example, exclusive inside shared).
-[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_at, const LockSpec& wanted) {
-  const LockSpec& held = *held_at;
+[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_lock, const LockSpec& wanted) {
+  const LockSpec& held = *held_lock;
   const std::string& key = wanted.key.text();
-  const std::string& server = held_at.server().name();
+  const std::string& server = held_lock.server().name();
   if (wanted.capacity == exclusive) {
     throw WouldDeadlock(fmt::format("\"{}\" is already held {} by the same owner, so an exclusive "
                                     "acquire would wait for itself; release it first",
@@ -69,15 +69,15 @@ LeaseLost enclosing_lease_lost_error(const RoutedLock& lock) {
 }
 
 ReentryTable& ReentryTable::instance() {
-  static constinit PerProcessForever<ReentryTable> owners;
-  return owners.get();
+  static constinit PerProcessForever<ReentryTable> table;
+  return table.get();
 }
 
 ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerId& owner) {
-  const OwnerAndLockView name(spec, owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(spec, owner);
+  Shard& table_shard = shard(table_key);
   const MutexLock lock(table_shard.mutex);
-  const auto found = table_shard.leases.find(name);
+  const auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end()) return {};
   const std::shared_ptr<KeyLease>& lease = found->second;
   if (lease->reentry.is_resuming) return {.is_busy = true};
@@ -95,14 +95,14 @@ ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerI
 }
 
 void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const OwnerAndLockView name(lease->spec(), owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(lease->spec(), owner);
+  Shard& table_shard = shard(table_key);
   DisplacedReservation displaced;
   const MutexLock lock(table_shard.mutex);
   lease->reentry.is_resuming = false;
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return;
-  const auto found = table_shard.leases.find(name);
+  const auto found = table_shard.leases.find(table_key);
   const bool is_in_table = found != table_shard.leases.end() && found->second == lease;
   if (lease->state() != KeyLease::State::reserved) {
     if (is_in_table) table_shard.leases.erase(found);
@@ -112,43 +112,46 @@ void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyL
 }
 
 bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
-  const OwnerAndLockView name(spec, owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(spec, owner);
+  Shard& table_shard = shard(table_key);
   const MutexLock lock(table_shard.mutex);
-  return table_shard.leases.contains(name);
+  return table_shard.leases.contains(table_key);
 }
 
 std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& owner) {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (Shard& table_shard : shards_) {
     const MutexLock lock(table_shard.mutex);
-    for (const auto& [name, lease] : table_shard.leases) {
-      const bool is_of_owner = name.number == owner.number() && name.owner == owner.name();
-      if (is_of_owner && lease->reentry.hold_count > 0) leases.push_back(lease);
+    for (const auto& [table_key, lease] : table_shard.leases) {
+      const bool belongs_to_owner =
+          table_key.owner_number == owner.number() && table_key.owner == owner.name();
+      if (belongs_to_owner && lease->reentry.hold_count > 0) leases.push_back(lease);
     }
   }
   return leases;
 }
 
-bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const OwnerAndLockView name(lease->spec(), owner);
-  Shard& table_shard = shard(name);
+bool ReentryTable::is_unused_and_unregistered(const OwnerId& owner,
+                                              const std::shared_ptr<KeyLease>& lease) {
+  const OwnerAndLockView table_key(lease->spec(), owner);
+  Shard& table_shard = shard(table_key);
   const MutexLock lock(table_shard.mutex);
-  const auto found = table_shard.leases.find(name);
+  const auto found = table_shard.leases.find(table_key);
   const bool is_in_table = found != table_shard.leases.end() && found->second == lease;
   return !is_in_table && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming;
 }
 
 std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
                                             const std::shared_ptr<KeyLease>& lease) {
-  const OwnerAndLockView name(lease->spec(), owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(lease->spec(), owner);
+  Shard& table_shard = shard(table_key);
   DisplacedReservation displaced;
   const MutexLock lock(table_shard.mutex);
-  auto found = table_shard.leases.find(name);
+  auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end()) {
-    OwnerAndLock stored_name{lease->routed_lock().spec(), name.number, std::string(name.owner)};
-    found = table_shard.leases.emplace(std::move(stored_name), nullptr).first;
+    OwnerAndLock stored_key{lease->routed_lock().spec(), table_key.owner_number,
+                            std::string(table_key.owner)};
+    found = table_shard.leases.emplace(std::move(stored_key), nullptr).first;
   }
   std::shared_ptr<KeyLease>& entry = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
@@ -165,24 +168,24 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
 }
 
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
-                         ReleaseMode intent) {
-  const OwnerAndLockView name(lease->spec(), owner);
-  Shard& table_shard = shard(name);
+                         ReleaseMode release_mode) {
+  const OwnerAndLockView table_key(lease->spec(), owner);
+  Shard& table_shard = shard(table_key);
   const MutexLock lock(table_shard.mutex);
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return false;
-  const auto found = table_shard.leases.find(name);
-  if (intent == ReleaseMode::to_release && found != table_shard.leases.end() &&
+  const auto found = table_shard.leases.find(table_key);
+  if (release_mode == ReleaseMode::to_release && found != table_shard.leases.end() &&
       found->second == lease)
     table_shard.leases.erase(found);
   return true;
 }
 
 void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
-  const OwnerAndLockView name(lease->spec(), owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(lease->spec(), owner);
+  Shard& table_shard = shard(table_key);
   const MutexLock lock(table_shard.mutex);
-  const auto found = table_shard.leases.find(name);
+  const auto found = table_shard.leases.find(table_key);
   if (found != table_shard.leases.end() && found->second == lease &&
       lease->reentry.hold_count == 0) {
     table_shard.leases.erase(found);
@@ -190,12 +193,12 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
 }
 
 void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) {
-  const OwnerAndLockView name(spec, owner);
-  Shard& table_shard = shard(name);
+  const OwnerAndLockView table_key(spec, owner);
+  Shard& table_shard = shard(table_key);
   const auto breaker_scope = spec.breaker_scope();
   DisplacedReservation displaced;
   const MutexLock lock(table_shard.mutex);
-  const auto found = table_shard.leases.find(name);
+  const auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end() || found->second->reentry.hold_count > 0) return;
   displaced.add(found->second);
   table_shard.leases.erase(found);
@@ -205,7 +208,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
                                              const std::shared_ptr<KeyLease>& reserved) {
   ReentryTable& table = ReentryTable::instance();
   bool is_resumed = false;
-  std::shared_ptr<KeyLease> current;
+  std::shared_ptr<KeyLease> registered_lease;
   try {
     if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
     if (reserved->spec().allows_reentry_as(wanted)) {
@@ -213,7 +216,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
     } else {
       reserved->remove_now();
     }
-    if (is_resumed) current = table.put(owner, reserved);
+    if (is_resumed) registered_lease = table.put(owner, reserved);
   } catch (...) {
     table.abort_resume(owner, reserved);
     if (is_resumed) reserved->remove_async();
@@ -224,8 +227,8 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
     return nullptr;
   }
   // Another thread of the owner may have acquired the lock meanwhile.
-  if (current != reserved) reserved->remove_now();
-  return current;
+  if (registered_lease != reserved) reserved->remove_now();
+  return registered_lease;
 }
 
 void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
@@ -233,7 +236,8 @@ void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& le
   std::function<void()> forget;
   try {
     forget = [owner, weak_lease = std::weak_ptr(lease)] {
-      if (const auto lapsed = weak_lease.lock()) ReentryTable::instance().forget(owner, lapsed);
+      if (const auto ended_lease = weak_lease.lock())
+        ReentryTable::instance().forget(owner, ended_lease);
     };
   } catch (const std::bad_alloc&) {
     // The owner has released its last hold, so nobody else would release the lease.
@@ -241,9 +245,9 @@ void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& le
     return ReentryTable::instance().forget(owner, lease);
   }
   if (as_single_lease(*lease).reserve(time, std::move(forget))) {
-    // If another thread of the owner has acquired the lock meanwhile, the owner will reenter that
-    // lease, so this reservation would never be resumed.
-    if (ReentryTable::instance().is_abandoned(owner, lease)) lease->remove_now();
+    // Another thread of the owner may have acquired the lock meanwhile and replaced this lease in
+    // the table. Nobody could then use the reservation, so release it.
+    if (ReentryTable::instance().is_unused_and_unregistered(owner, lease)) lease->remove_now();
     return;
   }
   ReentryTable::instance().forget(owner, lease);

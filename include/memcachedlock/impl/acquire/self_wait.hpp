@@ -24,21 +24,23 @@ void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Returns the calling thread's most recently acquired lease that is still held and belongs to a
 /// lock other than `wanted`, or null.
-[[nodiscard]] std::shared_ptr<KeyLease> latest_other_own_lease(const LockSpec& wanted) noexcept;
+[[nodiscard]] std::shared_ptr<KeyLease> newest_own_lease_on_other_lock(
+    const LockSpec& wanted) noexcept;
 
 /// Returns the leases that the calling thread has acquired, and that are still held.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread();
 /// Like leases_acquired_by_thread(), but omits leases whose lock object has been moved, because
 /// another thread may own them now.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
-/// Returns those of own_leases() that are provisional (shorter than their full duration and not yet
-/// seen by application code) and whose renewals still request less than the full duration.
+/// Returns the calling thread's leases that are still deliberately short. These are the provisional
+/// leases (those that started below their configured duration and that no application code has
+/// seen) that have not yet been switched to the full duration.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_provisional_leases();
 
 /// Prepares a helpful error message in case one of the thread's other leases expires while the
-/// thread waits for `wanted`. The wait is recorded as the likely cause on each lease that is not
-/// renewed automatically and whose duration is at most twice `waited`.
-void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept;
+/// thread waits for `wanted`. If the wait has lasted for at least half the duration of a lease that
+/// is not renewed automatically, it is recorded on that lease as the likely cause of the loss.
+void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.
 [[nodiscard]] const char* self_wait_advice(const KeyLease& own_lease,

@@ -13,22 +13,22 @@ namespace {
 // be thousands.
 thread_local bool may_have_provisional_lease = false;
 
-/// Calls `f` for each of the calling thread's leases on locks other than `wanted`, in acquisition
-/// order.
+/// Calls `visit` for each of the calling thread's leases on locks other than `wanted`, in
+/// acquisition order.
 template <class F>
-void for_each_other_own_lease(const LockSpec& wanted, const F& f) {
+void for_each_other_own_lease(const LockSpec& wanted, const F& visit) {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   for (const auto& item : *leases) {
     const auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (lease && !lease->spec().is_same_lock(wanted)) f(lease);
+    if (lease && !lease->spec().is_same_lock(wanted)) visit(lease);
   }
 }
 
 }  // namespace
 
-/// A release cannot update this per-thread list, because it may happen in any thread. Destroyed
-/// leases are therefore pruned here whenever the list reaches its capacity.
+/// A lease cannot be removed from the thread's list when it is released, because another thread may
+/// release it. Destroyed leases are therefore pruned here whenever the list reaches its capacity.
 void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
   ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
@@ -56,12 +56,12 @@ std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexce
   return nullptr;
 }
 
-std::shared_ptr<KeyLease> latest_other_own_lease(const LockSpec& wanted) noexcept {
-  std::shared_ptr<KeyLease> last;
+std::shared_ptr<KeyLease> newest_own_lease_on_other_lock(const LockSpec& wanted) noexcept {
+  std::shared_ptr<KeyLease> latest_lease;
   for_each_other_own_lease(wanted, [&](const auto& lease) {
-    if (lease->is_held()) last = lease;
+    if (lease->is_held()) latest_lease = lease;
   });
-  return last;
+  return latest_lease;
 }
 
 std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
@@ -91,7 +91,7 @@ std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
   return leases;
 }
 
-void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
+void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_each_other_own_lease(wanted, [&](const auto& lease) {
     if (lease->renewal_policy().is_renewed() || waited < lease->renewal_policy().length() / 2)
       return;

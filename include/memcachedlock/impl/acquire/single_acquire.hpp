@@ -35,15 +35,16 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Contender* prefetched_contender() noexcept;
 
  private:
-  /// The outcome of an attempt. `paused` means that the acquire is waiting for the restart pause
-  /// (the 1.5 s in which only earlier holders may lock), during which it cannot time out.
-  enum class Step { retry_now, wait, paused, done };
+  /// What the acquire does after one attempt to lock the key. `paused` means that the acquire is
+  /// waiting for the restart pause (the 1.5 s in which only earlier holders may lock), during which
+  /// it cannot time out.
+  enum class NextAction { retry_now, wait, paused, done };
   /// How the acquire spends the time until its next step.
   enum class Sleep {
-    /// Sleeps outside the local queue until `poll_at_` or a notification. A new acquire starts in
-    /// this state with `poll_at_` in the past.
+    /// Sleeps on its own until `poll_at_`, or until it is notified that it got the lock. A new
+    /// acquire starts in this state with `poll_at_` in the past.
     until_poll,
-    /// Sleeps until the local queue wakes it.
+    /// Sleeps in this process's queue of waiters for the key until that queue wakes it.
     in_local_queue,
     /// Does not sleep, because an asynchronous acquire was redirected to another server and
     /// continues immediately in that server's thread pool.
@@ -51,8 +52,8 @@ class SingleAcquire final : public KeyAcquire {
   };
   /// What happens to this acquire's place in the queue in memcached when it leaves the local queue.
   enum class QueueEntryPolicy {
-    pass_to_next_thread,  ///< The next thread in the local queue adopts the entry.
-    keep_during_outage    ///< The acquire keeps the entry and stays outside the local queue.
+    pass_to_next_thread,  ///< The next waiting thread takes over the queue position.
+    keep_during_outage    ///< The acquire keeps the position and waits on its own.
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -68,28 +69,28 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] bool prepare_attempt();
   /// Makes one attempt and handles its errors. `handed_over` is a lock that another thread of this
   /// process has passed directly to this acquire, or null.
-  Step attempt(HandedOverLock* handed_over);
-  Step try_acquire(HandedOverLock* handed_over);
-  Step handle_result(JointAcquire::Result&& result);
+  NextAction attempt(HandedOverLock* handed_over);
+  NextAction try_acquire(HandedOverLock* handed_over);
+  NextAction handle_result(JointAcquire::Result&& result);
 
-  /// Returns whether the acquire may wait behind other threads in the local queue. It may not if
-  /// its owner is shared with other threads or processes. One of those could get the lock, which
-  /// would let this acquire reenter it, but the acquire would be stuck behind waiters that are
-  /// still blocked.
+  /// Returns whether the acquire may wait behind other threads in the local queue. An acquire must
+  /// not do so if other threads or processes use the same owner. If one of them got the lock, this
+  /// acquire could proceed reentrantly, but it would be stuck behind threads that are waiting for
+  /// that owner to release the lock.
   [[nodiscard]] bool uses_local_queue() const;
   /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
   /// instead of sending a request.
-  [[nodiscard]] bool queues_behind_other_threads();
-  [[nodiscard]] Contender::QueueJoinPolicy queueing() const;
-  Step back_off(const Contention& contention);
-  Step pause_for(Clock::duration time);
-  Step wait_for_guard(const Contender::BlockedByGuard& guarded);
+  [[nodiscard]] bool join_local_queue_if_contended();
+  [[nodiscard]] Contender::QueueJoinPolicy queue_join_policy() const;
+  NextAction back_off(const Contention& contention);
+  NextAction pause_for(Clock::duration time);
+  NextAction wait_for_restart_guard(const Contender::BlockedByGuard& blocked_by_guard);
   [[nodiscard]] bool is_too_late_for_async_attempt() const;
 
   /// Handles the error according to LockOptions::on_unavailable, or rethrows it. Both
   /// handle_error() and retry_later() must be called from within a catch block.
-  Step handle_error(const Error& error);
-  Step retry_later(const Error& error);
+  NextAction handle_error(const Error& error);
+  NextAction retry_later(const Error& error);
 
   [[noreturn]] void end_as_cancelled();
   /// Reports the timeout. If the last attempt failed because of an outage, rethrows that error.
@@ -99,11 +100,12 @@ class SingleAcquire final : public KeyAcquire {
   std::optional<QueueEntry> leave_local_queue() noexcept;
 
   const OwnerId& owner_;
-  // Sends the requests, to two servers if a server list change requires that.
+  // Sends the lock requests to the key's server, or to both its old and new server while the server
+  // list is being changed.
   JointAcquire joint_acquire_;
   // This acquire's place in the local queue, if it has joined.
   std::optional<LocalQueue::Waiter> waiter_;
-  QueueEntryPolicy entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
+  QueueEntryPolicy queue_entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
   Backoff backoff_;
   // Whether the current attempt must continue in the thread pool of another server.
   bool is_redirected_ = false;
@@ -112,10 +114,11 @@ class SingleAcquire final : public KeyAcquire {
   bool has_sent_request_ = false;
   // The error of the last attempt, while the acquire is retrying through an outage.
   std::exception_ptr outage_;
-  // When to poll next. Used only outside the local queue.
+  // When to poll memcached next. Unused while the acquire is in the local queue, which keeps its
+  // own poll time.
   Clock::time_point poll_at_{};
   // When the next step is due.
-  Clock::time_point due_ = started();
+  Clock::time_point next_step_due_ = started();
 };
 
 }  // namespace memcachedlock::detail

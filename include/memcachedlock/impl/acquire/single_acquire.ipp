@@ -34,9 +34,9 @@ using std::chrono::milliseconds;
 
 /// Returns whether an acquire should line up in the local queue before sending a request, because
 /// other threads of this process hold or want the lock. A direct request would either fail or
-/// overtake those threads, and many threads that start at once would each need a connection. An
-/// acquire whose deadline has passed has no time to wait for the response to another thread's
-/// request, so it lines up only if the local queue already has waiters.
+/// overtake those threads, and many threads that start at once would each need a connection. Once
+/// its deadline has passed, an acquire lines up only if the queue already has waiters, because it
+/// has no time left to wait for another thread's request.
 bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
   if (wait.is_over()) return false;
@@ -86,11 +86,12 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitC
 // One step
 
 std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
-  // Acquires that are queued behind each other, in a thread pool or a local queue, must not each
-  // wait for a full network timeout of a hung server. With a FailFastScope, this step fails
-  // immediately if another request to the server has timed out since the step became due.
-  std::optional<FailFastScope> scope;
-  if (wait().mode == WaitMode::event_loop || waiter_) scope.emplace(due_);
+  // If the server hangs, acquires that are queued behind each other (in a thread pool or a local
+  // queue) would each wait for a full network timeout, and those delays would add up. With a
+  // FailFastScope, this step fails immediately if another request to the server has timed out since
+  // the step became due.
+  std::optional<FailFastScope> fail_fast_scope;
+  if (wait().mode == WaitMode::event_loop || waiter_) fail_fast_scope.emplace(next_step_due_);
 
   const auto due = run_step(cancelled);
   if (!due) return std::nullopt;
@@ -110,8 +111,8 @@ SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
 std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   const bool is_notified = joint_acquire_.is_notified();
 
-  // The local queue decides whether to keep sleeping. The sleep may also end because a holder has
-  // handed the lock over.
+  // Ask this process's queue of waiters whether the acquire should keep sleeping. If a holder in
+  // this process has passed the lock directly to this acquire, accept the lock.
   if (sleep() == Sleep::in_local_queue) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
@@ -121,7 +122,7 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
       HandedOverLock handed_over(routed_lock().spec(), *std::move(handoff));
-      if (attempt(&handed_over) == Step::done) return std::nullopt;
+      if (attempt(&handed_over) == NextAction::done) return std::nullopt;
     }
   }
 
@@ -133,18 +134,18 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
   if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
 
-  const Step step = prepare_attempt() ? attempt(nullptr) : Step::wait;
-  if (step == Step::done) return std::nullopt;
+  const NextAction action = prepare_attempt() ? attempt(nullptr) : NextAction::wait;
+  if (action == NextAction::done) return std::nullopt;
 
-  if (step != Step::paused && sleep() != Sleep::none && wait().is_over()) {
+  if (action != NextAction::paused && sleep() != Sleep::none && wait().is_over()) {
     end_as_timed_out();
     return std::nullopt;
   }
 
   // In the local queue, the next step is due immediately, because that step asks the queue how long
   // to sleep.
-  due_ = sleep() == Sleep::until_poll ? wait().next_check(poll_at_) : Clock::now();
-  return due_;
+  next_step_due_ = sleep() == Sleep::until_poll ? wait().next_check(poll_at_) : Clock::now();
+  return next_step_due_;
 }
 
 bool SingleAcquire::prepare_attempt() {
@@ -167,83 +168,84 @@ bool SingleAcquire::prepare_attempt() {
   return true;
 }
 
-SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* handed_over) {
+SingleAcquire::NextAction SingleAcquire::attempt(HandedOverLock* handed_over) {
   try {
-    const Step step = try_acquire(handed_over);
+    const NextAction action = try_acquire(handed_over);
     outage_ = nullptr;
-    return step;
+    return action;
   } catch (const Error& error) {
     return handle_error(error);
   }
 }
 
-SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* handed_over) {
+SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOverLock* handed_over) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
-  // other threads of its process. If the request was already sent in a batch,
-  // contender_to_prefetch() has ruled out both cases.
+  // other threads of its process. Both checks are skipped if a multi-key lock has already sent this
+  // key's request, because contender_to_prefetch() made them before the request was sent.
   if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
-    if (reentry == Reentry::entered) return Step::done;
+    if (reentry == Reentry::entered) return NextAction::done;
     if (reentry != Reentry::none)
-      return wait_for_guard({guarded_until().value_or(Clock::now()), reentry == Reentry::paused});
-    if (queues_behind_other_threads()) return Step::wait;
+      return wait_for_restart_guard(
+          {guarded_until().value_or(Clock::now()), reentry == Reentry::paused});
+    if (join_local_queue_if_contended()) return NextAction::wait;
   }
 
   set_guarded_until({});
   if (handed_over == nullptr) has_sent_request_ = true;
-  const Contender::QueueJoinPolicy normal_queueing = queueing();
+  const Contender::QueueJoinPolicy join_policy = queue_join_policy();
   KeyStats& stats = spec().stats;
   for (;; handed_over = nullptr) {
     // Mark the request as in flight, so that threads arriving meanwhile join the local queue
     // instead of sending their own.
     if (!waiter_) stats.begin_request();
     auto result = joint_acquire_.try_acquire(
-        handed_over != nullptr ? Contender::QueueJoinPolicy{} : normal_queueing, handed_over);
+        handed_over != nullptr ? Contender::QueueJoinPolicy{} : join_policy, handed_over);
     // If the request throws, end_request() is skipped. That is harmless, because the key stops
     // counting as having a request in flight after 1 s.
     if (!waiter_) stats.end_request();
 
-    const Step step = handle_result(std::move(result));
-    if (step != Step::retry_now) return step;
+    const NextAction action = handle_result(std::move(result));
+    if (action != NextAction::retry_now) return action;
   }
 }
 
-SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) {
+SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& result) {
   if (auto* const acquired = std::get_if<JointAcquire::Acquired>(&result)) {
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
     report_recovery(routed_lock());
-    return Step::done;
+    return NextAction::done;
   }
   if (const auto* const contended = std::get_if<Contender::Contended>(&result))
     return back_off(contended->contention);
 
-  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&result))
-    return wait_for_guard(*guarded);
+  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&result))
+    return wait_for_restart_guard(*blocked_by_guard);
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&result)) {
     const bool ends_before_deadline =
         delay->until < wait().deadline.value_or(Clock::time_point::max());
-    return ends_before_deadline ? pause_for(delay->until - Clock::now()) : Step::retry_now;
+    return ends_before_deadline ? pause_for(delay->until - Clock::now()) : NextAction::retry_now;
   }
 
-  // The remaining two results occur only during a server list change.
+  // JointAcquire::Busy and JointAcquire::RetryNow occur only during a server list change.
   if (const auto* const busy = std::get_if<JointAcquire::Busy>(&result)) {
     notify_contended();
     return pause_for(busy->pause);
   }
   assert(std::holds_alternative<JointAcquire::RetryNow>(result));
   is_redirected_ = true;
-  return Step::wait;
+  return NextAction::wait;
 }
 
 // Waiting
 
 bool SingleAcquire::uses_local_queue() const {
   return wait().mode != WaitMode::no_wait && !spec().has_shared_owner() &&
-         entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+         queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
 }
 
-bool SingleAcquire::queues_behind_other_threads() {
+bool SingleAcquire::join_local_queue_if_contended() {
   const bool may_join = !waiter_ && uses_local_queue() && !outage_;
   if (!may_join || !should_join_local_queue(spec(), wait())) return false;
 
@@ -256,7 +258,7 @@ bool SingleAcquire::queues_behind_other_threads() {
 /// Decides whether the next request may join the queue in memcached. The threads in a local queue
 /// share one place there, which belongs to the thread at the front. A thread that can use the local
 /// queue must therefore reach its front before it may queue in memcached.
-Contender::QueueJoinPolicy SingleAcquire::queueing() const {
+Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
   const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
   const bool may_queue = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
@@ -264,7 +266,7 @@ Contender::QueueJoinPolicy SingleAcquire::queueing() const {
           .in_local_queue = uses_local_queue()};
 }
 
-SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
+SingleAcquire::NextAction SingleAcquire::back_off(const Contention& contention) {
   notify_contended();
   if (!uses_local_queue() || waiter_) return pause_for(backoff_.after(contention, Clock::now()));
 
@@ -275,63 +277,67 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
   return pause_for({});
 }
 
-SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
+SingleAcquire::NextAction SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
-  // A waiter that is behind others may sleep for a long time. If it holds the key at the first of
-  // two servers (during a server list change), it must release the key so as not to block other
-  // clients.
+  // During a server list change, this acquire may already hold the key at one of its two servers.
+  // If other threads are ahead of it, it may now sleep for a long time, so it releases the key to
+  // avoid blocking other clients.
   if (waiter_ && !waiter_->is_at_front()) joint_acquire_.release_at_first_server();
-  return Step::wait;
+  return NextAction::wait;
 }
 
-SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuard& guarded) {
-  // Leave the local queue, because the threads behind this one may use a different restart guard
-  // setting and must not be delayed by ours.
+SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
+    const Contender::BlockedByGuard& blocked_by_guard) {
+  // This acquire must wait because memcached was restarted or flushed. Leave the local queue,
+  // because the threads behind this one may have a RestartGuard option that lets them lock sooner.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
   // If the owner already holds this key, the acquire is nested, and it must extend the owner's
-  // enclosing leases so that they do not expire during the wait. The acquire still counts as nested
-  // after the enclosing lease has been given up, because that lease stays in the ReentryTable.
+  // enclosing leases so that they do not expire during the wait. ReentryTable::has() also finds an
+  // enclosing lease that has been given up, so the owner's other leases are still extended in that
+  // case.
   const bool is_nested = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait = guarded.is_restart_pause || !wait().is_over();
-  poll_at_ = guarded.until;
+  const bool will_wait = blocked_by_guard.is_restart_pause || !wait().is_over();
+  poll_at_ = blocked_by_guard.until;
   if (is_nested && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
   if (is_nested) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
   // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
   // wait timeout, so even a try_lock() tries again after it.
-  if (guarded.is_restart_pause) {
+  if (blocked_by_guard.is_restart_pause) {
     has_sent_request_ = false;
-    return wait().wait_for_restart_pause(guarded.until) ? Step::paused : Step::wait;
+    return wait().wait_for_restart_pause(blocked_by_guard.until) ? NextAction::paused
+                                                                 : NextAction::wait;
   }
   if (!spec().is_replica) {
-    // The replicas of a majority lock skip this, because MajorityAcquire polls all of its servers
-    // itself.
-    poll_restarted_server(spec().cluster, server(), guarded.until);
+    // The restart guard counts from when a client recreates the server's metadata, so schedule a
+    // background poll that does so. This is not needed for one server of a majority lock, because
+    // MajorityAcquire polls all three itself.
+    poll_restarted_server(spec().cluster, server(), blocked_by_guard.until);
     warn_of_restart_guard();
   }
-  return Step::wait;
+  return NextAction::wait;
 }
 
-/// Returns whether an asynchronous acquire is too far past its deadline to send a request. A
-/// blocking acquire may make one more attempt after its deadline, but a pool thread has other
-/// operations to serve. An asynchronous acquire therefore sends a late request only if it has sent
+/// Returns whether an asynchronous acquire is too far past its deadline to send a request. Unlike a
+/// blocking acquire, it does not normally get a final attempt after the deadline, because that
+/// would delay the other operations in its thread pool. It sends a late request only if it has sent
 /// none yet and is less than `operation_timeout` late. A try_lock() always gets one attempt.
 bool SingleAcquire::is_too_late_for_async_attempt() const {
   const auto deadline = wait().deadline;
   if (!deadline || wait().mode != WaitMode::event_loop || !wait().is_over()) return false;
 
   const bool is_try_lock = *deadline <= started();
-  const auto latest = *deadline + spec().cluster->options().operation_timeout;
-  const bool is_overdue = !is_try_lock && Clock::now() >= latest;
+  const auto last_request_time = *deadline + spec().cluster->options().operation_timeout;
+  const bool is_overdue = !is_try_lock && Clock::now() >= last_request_time;
   return is_overdue || has_sent_request_;
 }
 
 // Errors
 
-SingleAcquire::Step SingleAcquire::handle_error(const Error& error) {
+SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
   joint_acquire_.release_at_first_server();
   if (is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error))
     notify_given_up(GiveUp::refused, error.what());
@@ -340,43 +346,43 @@ SingleAcquire::Step SingleAcquire::handle_error(const Error& error) {
   if (!is_server_failure) throw;
 
   // An acquire that waits through an outage reports only the first of its errors.
-  const bool lists_differ = spec().is_list_mismatch(error);
+  const bool server_lists_differ = spec().is_list_mismatch(error);
   Event event;
-  event.kind = lists_differ ? EventKind::servers_differ : EventKind::unavailable;
+  event.kind = server_lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
   if (!outage_ || !spec().retries(error)) routed_lock().notify(event);
   if (spec().retries(error)) return retry_later(error);
 
   // OnUnavailable::proceed covers outages only. A server list mismatch is a configuration error, so
   // it is always thrown.
-  if (lists_differ || spec().options.on_unavailable != OnUnavailable::proceed) {
+  if (server_lists_differ || spec().options.on_unavailable != OnUnavailable::proceed) {
     notify_given_up(GiveUp::unavailable);
     throw;
   }
 
-  if (defer_outcome()) return Step::done;
+  if (defer_outage_report()) return NextAction::done;
   warn_of_unlocked_run(routed_lock(), error);
   proceed_unlocked(error.what());
-  return Step::done;
+  return NextAction::done;
 }
 
 /// Schedules a retry during an outage. The acquire leaves the local queue, because the threads
 /// behind it may not want to wait for the server to recover. It rejoins the local queue once the
 /// server responds again, unless it already has a place in the queue in memcached.
-SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
+SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
   if (!wait().is_over()) warn_of_outage(error);
   outage_ = std::current_exception();
   wait().has_waited_for_server = true;
 
-  entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
-                                             : QueueEntryPolicy::pass_to_next_thread;
+  queue_entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
+                                                   : QueueEntryPolicy::pass_to_next_thread;
   if (const auto unused = leave_local_queue())
     schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
 
   const milliseconds pause = retry_backoff + random_time_below(2 * retry_backoff);
   poll_at_ = Clock::now() + pause;
   set_guarded_until(poll_at_);
-  return Step::wait;
+  return NextAction::wait;
 }
 
 // Giving up
@@ -423,24 +429,25 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  const bool passes_queue_entry_on = entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
-  auto leftovers =
+  const bool passes_queue_entry_on = queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+  auto entries_to_remove =
       waiter_->dequeue(passes_queue_entry_on ? joint_acquire_.detach_queue_entry() : std::nullopt,
                        result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
-  if (leftovers.unused)
-    schedule_removal(leftovers.unused->lock, leftovers.unused->acquisition_id, WasStored::yes);
-  return std::move(leftovers.queue_entry);
+  if (entries_to_remove.unused)
+    schedule_removal(entries_to_remove.unused->lock, entries_to_remove.unused->acquisition_id,
+                     WasStored::yes);
+  return std::move(entries_to_remove.queue_entry);
 }
 
-// Prefetching, which lets the keys of a multi-key lock share their first round trip
+// Prefetching: a multi-key lock sends the first requests for all of its keys in one round trip
 
 Contender* SingleAcquire::contender_to_prefetch() {
   if (spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
-  // This process recently saw the lock held with room for more holders. Its item probably still
-  // exists, so the `add` command of a prefetch would fail. The first step appends to the item
-  // instead.
+  // The batched request uses memcached's `add` command, which fails if the lock's item exists.
+  // Leave this key out if the process recently saw the lock held with room for more holders,
+  // because the item probably still exists. The acquire then sends its own `append` instead.
   if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
   return &joint_acquire_.contender();

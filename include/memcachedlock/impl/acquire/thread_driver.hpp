@@ -16,10 +16,10 @@ namespace memcachedlock::detail {
 /// Must be used only by the thread that constructed it.
 class ThreadDriver {
  public:
-  /// If `limit` is nullopt, the thread waits indefinitely. In one of the library's background
-  /// threads the limit is always zero, because a callback that waited there would delay other
-  /// tasks.
-  ThreadDriver(std::optional<std::chrono::nanoseconds> limit, std::stop_token stop);
+  /// If `wait_timeout` is nullopt, the thread waits indefinitely. In one of the library's
+  /// background threads the limit is always zero, because a callback that waited there would delay
+  /// other tasks.
+  ThreadDriver(std::optional<std::chrono::nanoseconds> wait_timeout, std::stop_token stop);
 
   [[nodiscard]] WaitContext& wait() noexcept { return wait_; }
   /// Calls step() until the operation has finished, sleeping between steps.
@@ -28,8 +28,8 @@ class ThreadDriver {
  private:
   ThreadWaker waker_;
   WaitContext wait_;
-  const std::stop_token stop_;
-  const std::stop_callback<std::function<void()>> on_stop_;
+  const std::stop_token stop_token_;
+  const std::stop_callback<std::function<void()>> wake_on_stop_request_;
 };
 
 }  // namespace memcachedlock::detail

@@ -22,7 +22,8 @@ struct Contention {
   bool local = false;
   /// Whether the waiter will be notified when it is granted the lock.
   bool notifiable = false;
-  /// The latest time for the next poll, because a holder or waiter ahead of us may expire then.
+  /// The next poll must happen by this time, when a holder or waiter ahead of us may expire. Nobody
+  /// sends a notification for an expiry.
   Clock::time_point latest_poll_time = Clock::time_point::max();
 };
 
@@ -57,8 +58,8 @@ class Backoff {
   std::string last_holder_;
   Clock::duration current_pause_{0};
 
-  Time holder_seen_at_{};  // When `last_holder_` was first seen.
-  std::optional<std::size_t> last_position_;
+  Time holder_first_seen_at_{};  // When `last_holder_` was first seen.
+  std::optional<std::size_t> last_queue_position_;
 };
 
 }  // namespace memcachedlock::detail

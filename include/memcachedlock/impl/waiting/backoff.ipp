@@ -12,7 +12,7 @@ namespace {
 using std::chrono::microseconds;
 
 // The lower bound for the assumed hold time, which is about one round trip on a fast network.
-constexpr microseconds shortest_hold{50};
+constexpr microseconds min_assumed_hold_time{50};
 
 }  // namespace
 
@@ -22,11 +22,11 @@ Clock::duration Backoff::after(const Contention& contention, Time now) {
 }
 
 Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
-  if (contention.holder != last_holder_) holder_seen_at_ = now;
+  if (contention.holder != last_holder_) holder_first_seen_at_ = now;
   if (contention.queue_position && contention.notifiable)
     return pause_with_notifications(contention);
   if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
-  last_position_.reset();
+  last_queue_position_.reset();
   if (contention.local)
     return max_interval_;  // A holder in this process wakes the waiter on release.
   return pause_while_not_queued(contention);
@@ -37,18 +37,20 @@ Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
 /// own queue position stay the same.
 Clock::duration Backoff::pause_with_notifications(const Contention& contention) {
   assert(contention.queue_position);
-  constexpr int overdue_factor = 4;
-  constexpr std::chrono::milliseconds shortest_pause{5};
+  constexpr int expected_wait_multiplier = 4;
+  constexpr std::chrono::milliseconds min_pause{5};
   const std::size_t position = *contention.queue_position;
   const Clock::duration time_per_holder =
-      std::max<Clock::duration>(contention.hold.typical, shortest_hold) + 2 * contention.round_trip;
+      std::max<Clock::duration>(contention.hold.typical, min_assumed_hold_time) +
+      2 * contention.round_trip;
   const Clock::duration max_pause = position == 0 ? max_pause_of_first_waiter : max_pause_in_queue;
-  const bool is_unchanged = contention.holder == last_holder_ && last_position_ == position;
+  const bool is_unchanged = contention.holder == last_holder_ && last_queue_position_ == position;
   last_holder_ = contention.holder;
-  last_position_ = position;
-  current_pause_ = is_unchanged ? 2 * current_pause_
-                                : overdue_factor * static_cast<int>(position + 1) * time_per_holder;
-  current_pause_ = std::clamp<Clock::duration>(current_pause_, shortest_pause, max_pause);
+  last_queue_position_ = position;
+  current_pause_ =
+      is_unchanged ? 2 * current_pause_
+                   : expected_wait_multiplier * static_cast<int>(position + 1) * time_per_holder;
+  current_pause_ = std::clamp<Clock::duration>(current_pause_, min_pause, max_pause);
   return current_pause_;
 }
 
@@ -57,19 +59,19 @@ Clock::duration Backoff::pause_with_notifications(const Contention& contention) 
 Clock::duration Backoff::pause_while_queued(const Contention& contention, Time now) {
   assert(contention.queue_position);
   last_holder_ = contention.holder;
-  const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
+  const Clock::duration hold = std::max(contention.hold.typical, min_assumed_hold_time);
   const auto position = static_cast<std::int64_t>(*contention.queue_position);
   const Clock::duration max_pause =
       position == 0 ? std::min<Clock::duration>(max_interval_, max_pause_of_first_waiter)
                     : max_pause_in_queue;
-  return std::min(std::max({position * hold / 2, hold / 8, (now - holder_seen_at_) / 8}),
+  return std::min(std::max({position * hold / 2, hold / 8, (now - holder_first_seen_at_) / 8}),
                   max_pause);
 }
 
 /// A waiter that is not in the queue in memcached (for example, because the queue is full) uses
 /// exponential backoff. Jitter keeps such waiters from all polling at once.
 Clock::duration Backoff::pause_while_not_queued(const Contention& contention) {
-  const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
+  const Clock::duration hold = std::max(contention.hold.typical, min_assumed_hold_time);
   const Clock::duration max_pause = std::min<Clock::duration>(max_interval_, max_pause_in_queue);
   current_pause_ = std::min(current_pause_.count() == 0 ? hold : current_pause_ * 3 / 2, max_pause);
   return std::min(current_pause_ / 2 + random_time_below(current_pause_), max_pause);

@@ -38,20 +38,21 @@ struct EntryObservations {
   /// Returns the observations for `lock`. If the map has grown large, first evicts the keys that
   /// have not been polled recently.
   RecordObservation& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
-    if (by_item.size() >= eviction_threshold) {
-      std::erase_if(by_item, [&](const auto& item) {
+    if (by_item_hash.size() >= eviction_threshold) {
+      std::erase_if(by_item_hash, [&](const auto& item) {
         return item.second.observed_at + 4 * confirmation_grace < now;
       });
-      eviction_threshold = std::max(eviction_threshold, 2 * by_item.size());
+      eviction_threshold = std::max(eviction_threshold, 2 * by_item_hash.size());
     }
-    return by_item[lock.item_hash()];
+    return by_item_hash[lock.item_hash()];
   }
 
   Mutex mutex;
   std::size_t eviction_threshold MCL_GUARDED_BY(mutex) = 1'000;
-  /// Indexed by a hash of the item name. A collision is harmless, because the holders of two locks
-  /// have different acquisition ids, so the locks only restart each other's timers.
-  std::unordered_map<std::size_t, RecordObservation> by_item MCL_GUARDED_BY(mutex);
+  /// Indexed by a hash of the lock's memcached key. A collision is harmless. Two locks have
+  /// different acquisition ids, so each makes the other's entries look new, which only delays the
+  /// detection of a dead client.
+  std::unordered_map<std::size_t, RecordObservation> by_item_hash MCL_GUARDED_BY(mutex);
 };
 
 }  // namespace
@@ -60,74 +61,78 @@ std::chrono::milliseconds confirmation_timeout(const Entry& entry) {
   return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
 }
 
-std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& found,
+std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& record,
                                                Clock::time_point now) {
-  std::vector since(found.entries.size(), now);
-  if (found.entries.empty()) return since;
-  const auto holders = std::span(found.entries).first(found.holders());
+  std::vector since(record.entries.size(), now);
+  if (record.entries.empty()) return since;
+  const auto holders = std::span(record.entries).first(record.holders());
   const auto unconfirmed_holder = std::ranges::find(holders, false, &Entry::confirmed);
   const bool tracks_waiters = unconfirmed_holder != holders.end();
-  const std::size_t tracked_count = tracks_waiters ? found.entries.size() : holders.size();
+  const std::size_t tracked_entry_count = tracks_waiters ? record.entries.size() : holders.size();
 
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
-  RecordObservation& last = observations.of(lock, now);
+  RecordObservation& observation = observations.of(lock, now);
   // A long gap since our last poll suggests that this process or the server was stalled. The
-  // waiters may then have had no chance to show that they are alive, so restart their timers.
-  if (tracks_waiters && now - last.observed_at > confirmation_timeout(*unconfirmed_holder) / 2)
-    std::erase_if(last.entries,
+  // waiters may then have been unable to update their entries, so discard what we observed about
+  // them instead of mistaking them for dead.
+  if (tracks_waiters &&
+      now - observation.observed_at > confirmation_timeout(*unconfirmed_holder) / 2)
+    std::erase_if(observation.entries,
                   [](const EntryObservation& seen_before) { return !seen_before.is_holder; });
 
   // An active waiter polls more often than this, so a longer gap means that contention had ended.
-  constexpr std::chrono::seconds contention_gap{2};
-  if (now - last.observed_at >= contention_gap) last.contended_since = now;
+  constexpr std::chrono::seconds idle_time_that_ends_contention{2};
+  if (now - observation.observed_at >= idle_time_that_ends_contention)
+    observation.contended_since = now;
 
-  const bool has_same_holder =
-      !last.entries.empty() && holders.front().has_id(last.entries.front().acquisition_id);
-  if (!has_same_holder) last.holder_since = now;
+  const bool has_same_holder = !observation.entries.empty() &&
+                               holders.front().has_id(observation.entries.front().acquisition_id);
+  if (!has_same_holder) observation.holder_since = now;
 
-  auto unmatched = last.entries.begin();
-  for (std::size_t index = 0; index < tracked_count; ++index) {
-    const Entry& entry = found.entries[index];
+  auto first_unmatched = observation.entries.begin();
+  for (std::size_t index = 0; index < tracked_entry_count; ++index) {
+    const Entry& entry = record.entries[index];
     const bool is_holder = index < holders.size();
-    const auto previous =
-        std::find_if(unmatched, last.entries.end(), [&](const EntryObservation& seen_before) {
-          return entry.has_id(seen_before.acquisition_id);
-        });
-    if (previous != last.entries.end()) {
+    const auto previous = std::find_if(first_unmatched, observation.entries.end(),
+                                       [&](const EntryObservation& seen_before) {
+                                         return entry.has_id(seen_before.acquisition_id);
+                                       });
+    if (previous != observation.entries.end()) {
       if (previous->count == entry.count && previous->is_holder == is_holder)
         since[index] = previous->since;
-      unmatched = previous + 1;
+      first_unmatched = previous + 1;
     }
   }
-  last.entries.resize(tracked_count);
-  for (std::size_t index = 0; index < tracked_count; ++index) {
-    EntryObservation& seen = last.entries[index];
+  observation.entries.resize(tracked_entry_count);
+  for (std::size_t index = 0; index < tracked_entry_count; ++index) {
+    EntryObservation& seen = observation.entries[index];
     // Assigning in place reuses the string's buffer.
-    seen.acquisition_id = found.entries[index].acquisition_id;
-    seen.count = found.entries[index].count;
+    seen.acquisition_id = record.entries[index].acquisition_id;
+    seen.count = record.entries[index].count;
     seen.is_holder = index < holders.size();
     seen.since = since[index];
   }
-  last.holder = holders.front().label();
-  last.observed_at = now;
+  observation.holder = holders.front().label();
+  observation.observed_at = now;
   return since;
 }
 
 bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time) {
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
-  RecordObservation& last = observations.of(lock, Clock::now());
-  if (!last.holder_since || last.observed_at - *last.holder_since < time) return false;
-  last.holder_since.reset();
+  RecordObservation& observation = observations.of(lock, Clock::now());
+  if (!observation.holder_since || observation.observed_at - *observation.holder_since < time)
+    return false;
+  observation.holder_since.reset();
   return true;
 }
 
 Clock::time_point contended_since(const RoutedLock& lock) noexcept {
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
-  const auto found = observations.by_item.find(lock.item_hash());
-  return found != observations.by_item.end() ? found->second.contended_since : Clock::now();
+  const auto found = observations.by_item_hash.find(lock.item_hash());
+  return found != observations.by_item_hash.end() ? found->second.contended_since : Clock::now();
 }
 
 std::string last_seen_holder(const RoutedLock& lock) {

@@ -42,8 +42,8 @@ struct Handoff {
   /// Whether the write also set the TTL of the memcached item.
   bool with_expiry = false;
   Cohort cohort;
-  /// The previous holder's lock, if the receiver takes it over unchanged so that nothing has to be
-  /// written to memcached. In that case, `server` and `acquisition_id` are the only other fields
+  /// Set if the receiving thread takes over the previous holder's entry in memcached unchanged,
+  /// which saves a write. In that case, `server` and `acquisition_id` are the only other fields
   /// that are valid.
   std::shared_ptr<Granted> reused;
 };

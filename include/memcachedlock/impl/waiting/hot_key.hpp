@@ -7,9 +7,9 @@
 // their appends and keep only one request in flight. The sending thread parses the response for all
 // of them and compacts the log before the next request.
 //
-// A key counts as hot for one second after the process has seen 8 holders. To leave other processes
-// a gap for compaction, a waiter that last saw a very long log also pauses for a random time before
-// it appends.
+// A key counts as hot for one second after the process has seen 8 holders. A waiter that last saw a
+// very long log also pauses for a random time before it appends, so that another process's
+// compacting `cas` has a chance to succeed.
 #pragma once
 
 #include <chrono>
@@ -24,9 +24,9 @@ namespace memcachedlock::detail {
 /// with the appends of other threads.
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
 
-/// Parses the responses for keys with many concurrent holders, and stores the result in
-/// Item::parsed. Each key's value is parsed only once, and all responses for that key share the
-/// result.
+/// Parses the lock values that a batch of `writes` has read back, for those keys that have many
+/// concurrent holders, and stores the result in Item::parsed. Each key's value is parsed only once,
+/// and all responses for that key share the result.
 void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found);
 
 /// Returns whether parse_hot_key_logs() has parsed the item and its log needs compaction.

@@ -27,40 +27,42 @@ struct HotKeyWrite {
 };
 
 /// The state shared by the threads of one client that are currently writing to the same key.
-struct HotKey {
+struct HotKeyBatcher {
   Combiner<HotKeyWrite, 128> writers{1};
   std::atomic<Clock::time_point> last_response_at{};
   // The number of holders and waiters of the lock. Only the thread that sends a batch accesses it.
-  std::size_t entries = 0;
+  std::size_t entry_count = 0;
 };
 
-void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite* const> jobs) {
+void send_hot_key_writes(Server& server, HotKeyBatcher& hot_key,
+                         std::span<HotKeyWrite* const> batched_writes) {
   std::vector<Server::Write> writes;
-  writes.reserve(jobs.size());
-  for (const HotKeyWrite* const job : jobs) {
+  writes.reserve(batched_writes.size());
+  for (const HotKeyWrite* const batched_write : batched_writes) {
     // The lock may have reached its maximum number of holders and waiters since this write was
     // prepared. A write that would add another one is then replaced by a read.
-    const bool adds_entry = job->write.is_read_on_retry;
-    const bool only_reads = adds_entry && hot_key.entries++ >= max_record_entries;
-    writes.push_back(only_reads ? Server::Write{.key = job->write.key} : job->write);
+    const bool adds_entry = batched_write->write.is_read_on_retry;
+    const bool should_read_instead = adds_entry && hot_key.entry_count++ >= max_record_entries;
+    writes.push_back(should_read_instead ? Server::Write{.key = batched_write->write.key}
+                                         : batched_write->write);
   }
   std::vector<Snapshot> found = server.write_and_read_all(writes);
   hot_key.last_response_at = Clock::now();
   parse_hot_key_logs(writes, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
-  hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
+  hot_key.entry_count = is_parsed ? item->parsed->record->entries.size() : 0;
   if (should_compact(item) && compact_log(server, *writes.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
-    // All threads in this batch share the parsed record. Update its log length, so that they do not
-    // compact it again.
+    // All threads in this batch share the parsed record. Update its count of log operations to
+    // reflect the compaction, so that they do not compact the log again.
     record.op_count = record.entries.size();
   }
-  for (std::size_t index = 0; index < jobs.size(); ++index)
-    jobs[index]->found = std::move(found[index]);
+  for (std::size_t index = 0; index < batched_writes.size(); ++index)
+    batched_writes[index]->found = std::move(found[index]);
 }
 
-bool is_long_log(const std::optional<Record>& record) {
+bool log_needs_compaction(const std::optional<Record>& record) {
   return record && !record->entries.empty() && record->needs_compaction();
 }
 
@@ -72,17 +74,17 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
   const NoCancellation no_cancellation;
   const EventBuffer buffer;  // Defer observer calls, because an observer may write to the same key.
   const auto hot_key =
-      shared_by_name<HotKey>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
-  std::optional<FailFastScope> scope;
-  if (!FailFastScope::is_active()) scope.emplace(Clock::now());
-  const auto send = [&](std::span<HotKeyWrite* const> jobs) {
-    send_hot_key_writes(server, *hot_key, jobs);
+      shared_by_name<HotKeyBatcher>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
+  std::optional<FailFastScope> fail_fast_scope;
+  if (!FailFastScope::is_active()) fail_fast_scope.emplace(Clock::now());
+  const auto send = [&](std::span<HotKeyWrite* const> batched_writes) {
+    send_hot_key_writes(server, *hot_key, batched_writes);
   };
-  HotKeyWrite own_job{write};
+  HotKeyWrite own_write{write};
   const WaitLimit limit{Clock::now(), server.options().operation_timeout,
                         &hot_key->last_response_at};
-  if (hot_key->writers.run(own_job, OptimizeFor::latency, limit, send))
-    return std::move(own_job.found);
+  if (hot_key->writers.run(own_write, OptimizeFor::latency, limit, send))
+    return std::move(own_write.found);
   return server.write_and_read(write);
 }
 
@@ -101,27 +103,27 @@ void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapsho
 }
 
 bool should_compact(const std::optional<Item>& item) {
-  return item && item->parsed && is_long_log(item->parsed->record);
+  return item && item->parsed && log_needs_compaction(item->parsed->record);
 }
 
 /// A `cas` fails if another client appends first. A few attempts are still enough, because every
 /// client that sees a long log stops appending while it tries to compact.
 bool compact_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
   constexpr int max_attempts = 4;
-  const auto end = Clock::now() + std::min(limit, server.options().operation_timeout);
+  const auto deadline = Clock::now() + std::min(limit, server.options().operation_timeout);
   std::optional<Record> record = item.parsed->record;
   Cas cas = item.cas;
-  for (int tries = 0; tries < max_attempts && Clock::now() < end; ++tries) {
+  for (int tries = 0; tries < max_attempts && Clock::now() < deadline; ++tries) {
     const Server::Write rewrite{.key = &key,
                                 .command = Server::Command::cas,
                                 .record = &*record,
                                 .lifetime = longest_lifetime(*record),
                                 .cas = cas};
     const Snapshot response =
-        server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(end - Clock::now()));
+        server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(deadline - Clock::now()));
     if (response.matches_sent_value || !response.lock) return true;
     record = Record::parse(response.lock->value);
-    if (!is_long_log(record)) return true;
+    if (!log_needs_compaction(record)) return true;
     cas = response.lock->cas;
   }
   return false;

@@ -11,8 +11,9 @@
 //
 // A thread that wants an exclusive lock also joins the local queue while another thread's request
 // for that lock is in flight, so that the threads do not need one connection each. Acquires that
-// are waiting for a restart guard do not join. Neither do acquires whose owner is not the thread,
-// because that owner may get the lock through another thread or process.
+// are delayed by a restart or flush of memcached do not join. Neither do acquires whose owner is
+// shared with other threads or processes, because they must be able to proceed reentrantly as soon
+// as one of those gets the lock.
 #pragma once
 
 #include <functional>
@@ -47,26 +48,29 @@ class LocalQueue {
   struct Node;
   static std::shared_ptr<LocalQueue> find(const LockSpec& spec);
   /// Wakes the waiters whose sleep should have ended.
-  void wake_overdue(Clock::time_point now) MCL_REQUIRES(mutex_);
+  void wake_overdue_waiters(Clock::time_point now) MCL_REQUIRES(mutex_);
   /// Lets all readers ahead of the first writer send their requests concurrently. If they went one
-  /// at a time, each would take a round trip, and the queue might never drain.
+  /// at a time, each would take a round trip, and new readers could arrive faster than the queue
+  /// drains.
   void wake_leading_readers() MCL_REQUIRES(mutex_);
 
   Mutex mutex_{Mutex::list};
-  std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // When the first waiter may poll next.
+  std::list<std::shared_ptr<Node>> waiters_ MCL_GUARDED_BY(mutex_);
+  // When the first waiter may next poll memcached.
+  Clock::time_point first_waiter_poll_at_ MCL_GUARDED_BY(mutex_){};
   unsigned wake_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The one sleeping waiter that checks the clock once per second on behalf of all waiters.
-  const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
+  const Node* clock_checking_waiter_ MCL_GUARDED_BY(mutex_) = nullptr;
   // The place in the queue in memcached that a waiter left to the next waiter when it gave up.
-  std::optional<QueueEntry> queue_entry_ MCL_GUARDED_BY(mutex_);
+  std::optional<QueueEntry> inheritable_queue_entry_ MCL_GUARDED_BY(mutex_);
 };
 
 /// One waiter's place in the local queue. Used by one thread at a time, although any thread may
 /// invoke its `wake` callback.
 class LocalQueue::Waiter {
  public:
-  /// What the waiter still has in memcached after dequeue(), which the caller must remove.
+  /// The queue position and the lock that the waiter may still have in memcached after dequeue().
+  /// The caller must remove them.
   struct EntriesToRemove {
     /// The waiter's place in the queue in memcached, if no other waiter took it over.
     std::optional<QueueEntry> queue_entry;
@@ -88,7 +92,8 @@ class LocalQueue::Waiter {
   /// Takes over the place in the queue in memcached that a departed waiter left behind. Returns
   /// nullopt if there is none or this waiter is not at the front.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
-  /// Sets the pause before the next request, after one that did not acquire the lock.
+  /// Sets how long the waiter pauses before it polls memcached again. Called after a request has
+  /// failed to acquire the lock.
   void poll_after(Clock::duration pause);
   struct Sleep {
     std::optional<Clock::time_point> limit = {};
@@ -98,7 +103,8 @@ class LocalQueue::Waiter {
   /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at
   /// which the caller must call this function again (or earlier, if `wake` is invoked). Returns
   /// nullopt when the sleep is over, because the waiter may poll, `limit` has passed, `stop` was
-  /// set, or the lock was handed over in `handoff`. No other function may be called until then.
+  /// set, or the lock was handed over in `handoff`. No other member function may be called until
+  /// the sleep is over.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
   /// Why a waiter leaves the queue. If it has acquired the lock, the next waiter delays its poll,
@@ -119,7 +125,7 @@ class LocalQueue::Waiter {
 
   std::shared_ptr<LocalQueue> queue_;
   // Detects a fork, because a child must not touch its parent's queue.
-  const unsigned generation_;
+  const unsigned process_generation_;
   // Shared with any holder that is in the middle of handing the lock to this waiter (see Claim).
   const std::shared_ptr<Node> node_;
   // Guarded by the queue's mutex.

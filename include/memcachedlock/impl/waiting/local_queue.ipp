@@ -22,7 +22,7 @@ using std::chrono::milliseconds;
 constexpr milliseconds max_hand_over_wait{50};
 
 // An effectively unlimited sleep, for a waiter that relies on other threads to wake it.
-constexpr std::chrono::hours long_sleep{24};
+constexpr std::chrono::hours indefinite_sleep{24};
 
 /// Hashes and compares specs by the lock that they name.
 struct LockHashAndEqual {
@@ -70,14 +70,14 @@ struct LocalQueue::Node {
 
   // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
   // is not at the front.
-  bool may_follow_reader = false;
+  bool may_poll_as_leading_reader = false;
 
   void notify() const noexcept {
     try {
       wake();
     } catch (const std::exception&) {
       // Memory ran out. This waiter is still woken later, by the thread that checks all waiters
-      // once per second (`timekeeper_`).
+      // once per second (`clock_checking_waiter_`).
     }
   }
 };
@@ -97,8 +97,8 @@ std::optional<LocalQueue::Claim> LocalQueue::claim(const LockSpec& spec) {
   auto queue = find(spec);
   if (!queue) return std::nullopt;
   const MutexLock lock(queue->mutex_);
-  if (queue->nodes_.empty()) return std::nullopt;
-  const std::shared_ptr<Node> first = queue->nodes_.front();
+  if (queue->waiters_.empty()) return std::nullopt;
+  const std::shared_ptr<Node> first = queue->waiters_.front();
   if (first->state != Node::State::asleep) return std::nullopt;
   first->state = Node::State::claimed;
   return Claim(queue, first);
@@ -108,30 +108,31 @@ void LocalQueue::wake(const LockSpec& spec) {
   const auto queue = find(spec);
   if (!queue) return;
   const MutexLock lock(queue->mutex_);
-  queue->poll_at_ = std::min(queue->poll_at_, Clock::now());
+  queue->first_waiter_poll_at_ = std::min(queue->first_waiter_poll_at_, Clock::now());
   ++queue->wake_count_;
-  if (!queue->nodes_.empty()) queue->nodes_.front()->notify();
+  if (!queue->waiters_.empty()) queue->waiters_.front()->notify();
 }
 
-void LocalQueue::wake_overdue(Clock::time_point now) {
-  for (const std::shared_ptr<Node>& node : nodes_) {
-    const bool may_poll = node->may_follow_reader || (node == nodes_.front() && now >= poll_at_);
-    const bool is_over = may_poll || (node->limit && now >= *node->limit);
+void LocalQueue::wake_overdue_waiters(Clock::time_point now) {
+  for (const std::shared_ptr<Node>& node : waiters_) {
+    const bool may_poll = node->may_poll_as_leading_reader ||
+                          (node == waiters_.front() && now >= first_waiter_poll_at_);
+    const bool is_sleep_over = may_poll || (node->limit && now >= *node->limit);
     if (node->state == Node::State::lock_delivered ||
-        (node->state == Node::State::asleep && is_over))
+        (node->state == Node::State::asleep && is_sleep_over))
       node->notify();
   }
 }
 
 void LocalQueue::wake_leading_readers() {
-  for (const std::shared_ptr<Node>& node : nodes_) {
+  for (const std::shared_ptr<Node>& node : waiters_) {
     if (node->lock_request.lock->capacity != unlimited) return;
-    if (!std::exchange(node->may_follow_reader, true)) node->notify();
+    if (!std::exchange(node->may_poll_as_leading_reader, true)) node->notify();
   }
 }
 
 LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
-    : generation_(process_generation()),
+    : process_generation_(process_generation()),
       node_(std::make_shared<Node>(std::move(lock_request), std::move(wake))) {
   Queues& queues = Queues::instance();
   const SharedSpec& spec = node_->lock_request.lock.spec();
@@ -141,7 +142,7 @@ LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
   if (!queue) queue = std::make_shared<LocalQueue>();
   queue_ = queue;
   const MutexLock queue_lock(queue_->mutex_);
-  position_ = queue_->nodes_.insert(queue_->nodes_.end(), node_);
+  position_ = queue_->waiters_.insert(queue_->waiters_.end(), node_);
   seen_wake_count_ = queue_->wake_count_;
   queues.waiter_count.fetch_add(1);
 }
@@ -152,9 +153,9 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
     std::optional<QueueEntry> queue_entry, Outcome outcome) {
   if (is_dequeued_) return {};
   is_dequeued_ = true;
-  if (generation_ != process_generation()) return {};
+  if (process_generation_ != process_generation()) return {};
 
-  EntriesToRemove leftovers{std::move(queue_entry), std::nullopt};
+  EntriesToRemove entries_to_remove{std::move(queue_entry), std::nullopt};
   Queues& queues = Queues::instance();
   const SharedSpec& spec = node_->lock_request.lock.spec();
   Queues::Shard& shard = queues.shard(*spec);
@@ -166,43 +167,46 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
   // false.
   if (node_->state == Node::State::lock_delivered) {
     Handoff& handoff = node_->handoff;
-    leftovers.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
-                        std::move(handoff.acquisition_id)};
+    entries_to_remove.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
+                                std::move(handoff.acquisition_id)};
   }
   node_->state = Node::State::dequeued;
   const bool was_first = is_first();
-  queue_->nodes_.erase(position_);
+  queue_->waiters_.erase(position_);
   queues.waiter_count.fetch_sub(1);
-  if (!leftovers.queue_entry)
-    leftovers.queue_entry = std::exchange(queue_->queue_entry_, std::nullopt);
-  if (queue_->nodes_.empty()) {
+  if (!entries_to_remove.queue_entry)
+    entries_to_remove.queue_entry = std::exchange(queue_->inheritable_queue_entry_, std::nullopt);
+  if (queue_->waiters_.empty()) {
     shard.by_lock.erase(spec);
-    return leftovers;
+    return entries_to_remove;
   }
 
-  // Pass the duty of checking the clock once per second, and the place in the queue in memcached,
-  // on to the remaining waiters.
-  if (queue_->timekeeper_ == node_.get()) {
-    queue_->timekeeper_ = queue_->nodes_.back().get();
-    queue_->timekeeper_->notify();
+  // If this waiter was the one that checks the clock once per second for all (the timekeeper), the
+  // last waiter takes over that role. The first waiter inherits this waiter's position in the queue
+  // in memcached, if it can use it.
+  if (queue_->clock_checking_waiter_ == node_.get()) {
+    queue_->clock_checking_waiter_ = queue_->waiters_.back().get();
+    queue_->clock_checking_waiter_->notify();
   }
-  Node& next = *queue_->nodes_.front();
-  if (leftovers.queue_entry && leftovers.queue_entry->is_usable_for(next.lock_request.lock)) {
-    queue_->queue_entry_ = std::exchange(leftovers.queue_entry, std::nullopt);
+  Node& next = *queue_->waiters_.front();
+  if (entries_to_remove.queue_entry &&
+      entries_to_remove.queue_entry->is_usable_for(next.lock_request.lock)) {
+    queue_->inheritable_queue_entry_ = std::exchange(entries_to_remove.queue_entry, std::nullopt);
   }
 
   if (outcome == Outcome::gave_up) {
     // The next waiter polls at once, because the backoff of this waiter does not apply to it.
-    if (was_first) queue_->poll_at_ = std::min(queue_->poll_at_, Clock::now());
+    if (was_first)
+      queue_->first_waiter_poll_at_ = std::min(queue_->first_waiter_poll_at_, Clock::now());
     next.notify();
   } else {
     schedule_next_waiter_poll(next);
   }
-  return leftovers;
+  return entries_to_remove;
 }
 
 void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
-  queue_->poll_at_ = Clock::now() + max_hand_over_wait;
+  queue_->first_waiter_poll_at_ = Clock::now() + max_hand_over_wait;
 
   // The next waiter does not have to wait for a hand-over if it can reenter or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
@@ -210,30 +214,34 @@ void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
   if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();
   const bool may_share = capacity != exclusive && next.lock_request.lock->capacity == capacity;
   if (may_share || (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
-    queue_->poll_at_ = Clock::now();
+    queue_->first_waiter_poll_at_ = Clock::now();
     next.notify();
   } else if (is_short_lease(node_->lock_request.lock->first_lease.length)) {
-    // The lease may expire before the next once-per-second check of the waiters. Wake the next
-    // waiter now, so that it sets its own timer for its next poll.
+    // A sleeping waiter that has reached the front is normally woken by the release, or by a check
+    // that runs once per second. This holder's lease is so short that it may expire before either,
+    // so wake the next waiter now to let it set a timer for its next poll.
     next.notify();
   }
 }
 
-bool LocalQueue::Waiter::is_first() const { return queue_->nodes_.front() == node_; }
+bool LocalQueue::Waiter::is_first() const { return queue_->waiters_.front() == node_; }
 
 bool LocalQueue::Waiter::may_poll() {
   assert(!is_dequeued_);
   const MutexLock lock(queue_->mutex_);
-  const bool may_follow_reader = std::exchange(node_->may_follow_reader, false);
+  const bool may_poll_as_leading_reader = std::exchange(node_->may_poll_as_leading_reader, false);
   is_at_front_ = is_first();
-  if (!may_follow_reader && (!is_at_front_ || Clock::now() < queue_->poll_at_)) return false;
+  if (!may_poll_as_leading_reader &&
+      (!is_at_front_ || Clock::now() < queue_->first_waiter_poll_at_))
+    return false;
   seen_wake_count_ = queue_->wake_count_;
   return true;
 }
 
 std::optional<QueueEntry> LocalQueue::Waiter::take_queue_entry() {
   const MutexLock lock(queue_->mutex_);
-  return is_at_front_ ? std::exchange(queue_->queue_entry_, std::nullopt) : std::nullopt;
+  return is_at_front_ ? std::exchange(queue_->inheritable_queue_entry_, std::nullopt)
+                      : std::nullopt;
 }
 
 void LocalQueue::Waiter::poll_after(Clock::duration pause) {
@@ -242,7 +250,7 @@ void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   // If wake() was called while the request was in flight, the lock may already be free, so skip the
   // pause.
   const bool woken = queue_->wake_count_ != seen_wake_count_;
-  queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
+  queue_->first_waiter_poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep& sleep) const {
@@ -250,9 +258,10 @@ std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep&
   const auto now = Clock::now();
   if (node_->state == Node::State::claimed) return now + max_sleep;
   if (sleep.stop || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
-  if (node_->may_follow_reader || (is_first() && now >= queue_->poll_at_)) return std::nullopt;
-  Clock::time_point until = now + long_sleep;
-  if (is_first()) until = std::min(until, queue_->poll_at_);
+  if (node_->may_poll_as_leading_reader || (is_first() && now >= queue_->first_waiter_poll_at_))
+    return std::nullopt;
+  Clock::time_point until = now + indefinite_sleep;
+  if (is_first()) until = std::min(until, queue_->first_waiter_poll_at_);
   return sleep.limit ? std::min(until, *sleep.limit) : until;
 }
 
@@ -271,18 +280,20 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
     // One sleeping waiter, the timekeeper, checks the clock once per second for all. Take over that
-    // role if it is vacant, or if its holder is at the front of the queue and so is about to leave.
-    const bool needs_timekeeper =
-        queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
-    if (needs_timekeeper) queue_->timekeeper_ = node_.get();
+    // role if nobody has it, or if the current timekeeper is at the front of the queue and so is
+    // about to leave.
+    const bool should_check_clock =
+        queue_->clock_checking_waiter_ == nullptr ||
+        queue_->clock_checking_waiter_ == queue_->waiters_.front().get();
+    if (should_check_clock) queue_->clock_checking_waiter_ = node_.get();
   }
   const auto until = next_wake_time(sleep);
   if (!until) handoff = end_sleep();
-  if (!until || queue_->timekeeper_ != node_.get()) return until;
+  if (!until || queue_->clock_checking_waiter_ != node_.get()) return until;
   // The timekeeper wakes overdue waiters, because a waiter may have reached the front without being
   // woken, or the machine may have been suspended.
   const auto now = Clock::now();
-  if (!is_new_sleep) queue_->wake_overdue(now);
+  if (!is_new_sleep) queue_->wake_overdue_waiters(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);
 }
 

@@ -37,25 +37,25 @@ class PendingCall {
   PendingCall& operator=(PendingCall&& other) noexcept;
   ~PendingCall();
 
-  /// Whether the call reuses the place in the queue that its owner already has, from an enclosing
-  /// lock or an earlier attempt.
+  /// Whether the call shares a queue position that its owner already has, because the call is
+  /// nested in a lock on the same key or retries an earlier attempt.
   [[nodiscard]] bool reuses_owner_queue_place() const noexcept {
-    return location_.reuses_owner_queue_place;
+    return registration_.reuses_owner_queue_place;
   }
-  /// Returns the deadline of the call's first acquire, for later attempts that have none of their
-  /// own.
-  [[nodiscard]] Deadline deadline() const noexcept { return location_.place->second.deadline; }
+  /// Returns the wait deadline of the call's first acquire. Retries of the call use it if they have
+  /// no deadline of their own.
+  [[nodiscard]] Deadline deadline() const noexcept { return registration_.place->second.deadline; }
   /// Whether the call queued behind others and took the last place that `max_pending` allows.
   [[nodiscard]] bool took_last_pending_slot() const noexcept {
-    return location_.took_last_pending_slot;
+    return registration_.took_last_pending_slot;
   }
   /// Lets nested acquires by the same owner reuse this place in the queue, so that they do not
   /// count against `max_pending`. Must be called when this call has finished waiting.
-  void allow_reentry() const noexcept { location_.place->second.allows_reentry.store(true); }
+  void allow_reentry() const noexcept { registration_.place->second.allows_reentry.store(true); }
   /// Whether calls were running one at a time because of an outage when this call arrived, which
   /// means that another call had the turn or was waiting for it.
   [[nodiscard]] bool arrived_during_outage_turns() const noexcept {
-    return location_.arrived_during_outage_turns;
+    return registration_.arrived_during_outage_turns;
   }
   /// If it is this call's turn to run during an outage, lets the next call run.
   void end_turn() const noexcept;
@@ -79,23 +79,23 @@ class PendingCall {
     /// Returns true if a long-queue warning is due, which happens every few seconds while the queue
     /// stays long.
     [[nodiscard]] bool is_long_queue_warning_due(bool has_waiters);
-    void wake_next() const;
+    void wake_first_turn_waiter() const;
     void end_turn_of(const Place& place);
 
     Places places;
     std::uint64_t last_arrival_number = 0;
     // When the next warning is due. Set only while the queue is long.
-    std::optional<Clock::time_point> warn_at;
-    // The call that was most recently allowed to run during an outage, or null if that call has
-    // ended its turn.
+    std::optional<Clock::time_point> next_warning_at;
+    // During an outage, the calls for a key run one at a time. This is the call that was most
+    // recently allowed to run, or null if it has finished its turn.
     const Place* turn_holder = nullptr;
-    Clock::time_point turn_ends;
+    Clock::time_point turn_ends_at;
     TurnRequests turn_requests;
   };
   using Queues = std::map<std::size_t, Queue>;  // Keyed by LockSpec::lock_hash().
   struct Shard;
 
-  struct Location {
+  struct Registration {
     Shard* shard = nullptr;  // Null in a moved-from PendingCall.
     Queues::iterator queue = {};
     Places::iterator place = {};
@@ -104,10 +104,10 @@ class PendingCall {
     bool took_last_pending_slot = false;
     bool arrived_during_outage_turns = false;
   };
-  explicit PendingCall(const Location& location) noexcept : location_(location) {}
+  explicit PendingCall(const Registration& registration) noexcept : registration_(registration) {}
   [[nodiscard]] bool is_registered() const noexcept;
 
-  Location location_;
+  Registration registration_;
 };
 
 /// A call's request for its turn to run. During an outage, the calls for a key run one at a time,

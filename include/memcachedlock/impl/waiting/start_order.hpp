@@ -22,17 +22,19 @@ namespace memcachedlock::detail {
 /// start concurrently as the key allows holders. Thread-safe.
 ///
 /// An acquire whose deadline has already passed (a "try", as in try_lock()) never waits, so it
-/// keeps its ticket for a full round trip. To keep those delays from adding up, all tries that are
-/// lined up directly behind a finished try start together, in any order.
+/// keeps its ticket for a full round trip. N such acquires in a row would take N round trips. So
+/// when one of them finishes, all those that are queued directly behind it start together, in any
+/// order.
 class StartTicket {
  public:
-  /// Takes a place in the start order of each of `keys` that is stored at the server `first`. The
-  /// other keys are skipped, so that no operation has to wait for a server that it does not need.
+  /// Queues the operation behind earlier operations on each of `keys` that is stored at
+  /// `first_server`, the server that the operation contacts first. The other keys are skipped, so
+  /// that no operation has to wait for a server that it does not need.
   ///
   /// If an acquire has to wait, `wake` is called when it may start. `wake` can run in any thread
   /// and must not block. A release passes no `wake` and starts immediately, so its ticket only
   /// holds back later acquires.
-  StartTicket(std::span<const SharedSpec> keys, const Server& first,
+  StartTicket(std::span<const SharedSpec> keys, const Server& first_server,
               std::function<void()> wake = {}, std::optional<Clock::time_point> deadline = {});
   ~StartTicket();
   StartTicket(const StartTicket&) = delete;
@@ -43,25 +45,25 @@ class StartTicket {
   }
 
  private:
-  struct Gate;
-  struct Gates;
-  struct Place {
+  struct KeyQueue;
+  struct KeyQueues;
+  struct KeyPosition {
     StartTicket* ticket = nullptr;
     std::size_t hash = 0;  // The key's LockSpec::lock_hash().
-    std::optional<std::list<Place*>::iterator> queue_position = {};
+    std::optional<std::list<KeyPosition*>::iterator> queue_position = {};
   };
 
   [[nodiscard]] bool has_deadline_passed() const noexcept {
     return deadline_ && Clock::now() >= *deadline_;
   }
-  void leave_all_gates(Gates& gates) noexcept;
+  void leave_all_key_queues(KeyQueues& key_queues) noexcept;
 
-  const unsigned generation_ = process_generation();
+  const unsigned process_generation_ = process_generation();
   const std::function<void()> wake_;
   const std::optional<Clock::time_point> deadline_;
   const Capacity capacity_;
-  SmallArray<Place> places_;
-  std::size_t places_taken_ = 0;
+  SmallArray<KeyPosition> key_positions_;
+  std::size_t joined_key_count_ = 0;
   std::atomic<std::size_t> blocking_key_count_{0};
 };
 

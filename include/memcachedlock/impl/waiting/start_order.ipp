@@ -11,7 +11,7 @@
 namespace memcachedlock::detail {
 
 /// Decides which operations on one key may start, and queues the others in FIFO order.
-struct StartTicket::Gate {
+struct StartTicket::KeyQueue {
   [[nodiscard]] bool has_room_for(const StartTicket& ticket) const {
     return started_count == 0 || (ticket.capacity_ == capacity && started_count < capacity);
   }
@@ -20,11 +20,11 @@ struct StartTicket::Gate {
     capacity = capacities_differ ? exclusive : ticket.capacity_;
     ++started_count;
   }
-  void admit_waiting_tickets(bool follows_expired_acquire) noexcept {
+  void admit_waiting_tickets(bool follows_try_lock) noexcept {
     for (; !waiting.empty(); waiting.pop_front()) {
       StartTicket& next = *waiting.front()->ticket;
-      follows_expired_acquire = follows_expired_acquire && next.has_deadline_passed();
-      if (!follows_expired_acquire && !has_room_for(next)) return;
+      follows_try_lock = follows_try_lock && next.has_deadline_passed();
+      if (!follows_try_lock && !has_room_for(next)) return;
       waiting.front()->queue_position.reset();
       admit(next);
       try {
@@ -36,81 +36,84 @@ struct StartTicket::Gate {
   }
 
   std::size_t started_count = 0;
-  // How many operations may run concurrently. This is the number of holders that the started
-  // operations allow for the lock, or `exclusive` if they disagree.
+  // How many operations on the key may run concurrently. This is the lock's maximum number of
+  // holders, or `exclusive` if the started operations specify different maximums.
   Capacity capacity = exclusive;
-  std::list<Place*> waiting;
+  std::list<KeyPosition*> waiting;
 };
 
-struct StartTicket::Gates {
-  static Gates& instance() {
-    static constinit PerProcessForever<Gates> all;
+struct StartTicket::KeyQueues {
+  static KeyQueues& instance() {
+    static constinit PerProcessForever<KeyQueues> all;
     return all.get();
   }
 
   Mutex mutex{Mutex::list};
   // Allocate from a memory pool, because malloc() could block while the mutex is held.
   std::pmr::unsynchronized_pool_resource memory{std::pmr::new_delete_resource()};
-  std::pmr::unordered_map<std::size_t, Gate> by_hash MCL_GUARDED_BY(mutex){&memory};
+  std::pmr::unordered_map<std::size_t, KeyQueue> by_lock_hash MCL_GUARDED_BY(mutex){&memory};
 };
 
 /// The release of a semaphore slot holds back all later acquires of the key, because any of them
-/// may need the slot that it frees. A ticket lines up for all of its keys under one mutex, so two
-/// tickets can never wait for each other.
-StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
+/// may need the slot that it frees. A ticket joins the queues of all its keys atomically, so any
+/// two tickets have the same order in every queue and cannot deadlock.
+StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first_server,
                          std::function<void()> wake, std::optional<Clock::time_point> deadline)
     : wake_(std::move(wake)),
       deadline_(deadline),
       capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive),
-      places_(keys.size()) {
+      key_positions_(keys.size()) {
   std::size_t count = 0;
   for (const SharedSpec& key : keys) {
-    if (keys.size() == 1 || &RoutedLock(key).server() == &first)
-      places_[count++] = {this, key->lock_hash()};
+    if (keys.size() == 1 || &RoutedLock(key).server() == &first_server)
+      key_positions_[count++] = {this, key->lock_hash()};
   }
-  const auto wanted = std::span(places_).first(count);
-  std::ranges::sort(wanted, {}, &Place::hash);
-  const auto is_same = [](const Place& one, const Place& other) { return one.hash == other.hash; };
-  count =
-      static_cast<std::size_t>(std::unique(wanted.begin(), wanted.end(), is_same) - wanted.begin());
+  const auto positions = std::span(key_positions_).first(count);
+  std::ranges::sort(positions, {}, &KeyPosition::hash);
+  const auto is_same_key = [](const KeyPosition& one, const KeyPosition& other) {
+    return one.hash == other.hash;
+  };
+  count = static_cast<std::size_t>(std::unique(positions.begin(), positions.end(), is_same_key) -
+                                   positions.begin());
 
-  Gates& gates = Gates::instance();
-  const MutexLock lock(gates.mutex);
+  KeyQueues& key_queues = KeyQueues::instance();
+  const MutexLock lock(key_queues.mutex);
   try {
-    for (; places_taken_ < count; ++places_taken_) {
-      Place& place = places_[places_taken_];
-      Gate& gate = gates.by_hash[place.hash];
-      if (gate.waiting.empty() && gate.has_room_for(*this)) {
-        gate.admit(*this);
+    for (; joined_key_count_ < count; ++joined_key_count_) {
+      KeyPosition& key_position = key_positions_[joined_key_count_];
+      KeyQueue& key_queue = key_queues.by_lock_hash[key_position.hash];
+      if (key_queue.waiting.empty() && key_queue.has_room_for(*this)) {
+        key_queue.admit(*this);
       } else {
-        place.queue_position = gate.waiting.insert(gate.waiting.end(), &place);
+        key_position.queue_position =
+            key_queue.waiting.insert(key_queue.waiting.end(), &key_position);
         ++blocking_key_count_;
       }
     }
   } catch (const std::bad_alloc&) {
-    leave_all_gates(gates);
+    leave_all_key_queues(key_queues);
     throw;
   }
 }
 
 StartTicket::~StartTicket() {
-  if (generation_ != process_generation()) return;
-  Gates& gates = Gates::instance();
-  const MutexLock lock(gates.mutex);
-  leave_all_gates(gates);
+  if (process_generation_ != process_generation()) return;
+  KeyQueues& key_queues = KeyQueues::instance();
+  const MutexLock lock(key_queues.mutex);
+  leave_all_key_queues(key_queues);
 }
 
-void StartTicket::leave_all_gates(Gates& gates) noexcept {
-  gates.mutex.assert_held();
-  for (const Place& place : std::span(places_).first(places_taken_)) {
-    Gate& gate = gates.by_hash[place.hash];
-    if (place.queue_position) {
-      gate.waiting.erase(*place.queue_position);
+void StartTicket::leave_all_key_queues(KeyQueues& key_queues) noexcept {
+  key_queues.mutex.assert_held();
+  for (const KeyPosition& key_position : std::span(key_positions_).first(joined_key_count_)) {
+    KeyQueue& key_queue = key_queues.by_lock_hash[key_position.hash];
+    if (key_position.queue_position) {
+      key_queue.waiting.erase(*key_position.queue_position);
     } else {
-      --gate.started_count;
+      --key_queue.started_count;
     }
-    gate.admit_waiting_tickets(!place.queue_position && has_deadline_passed());
-    if (gate.started_count == 0) gates.by_hash.erase(place.hash);
+    key_queue.admit_waiting_tickets(!key_position.queue_position && has_deadline_passed());
+    if (key_queue.started_count == 0) key_queues.by_lock_hash.erase(key_position.hash);
   }
 }
 

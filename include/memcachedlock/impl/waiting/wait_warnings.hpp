@@ -7,16 +7,16 @@
 
 namespace memcachedlock::detail {
 
-/// Warns if a ZLock has waited several seconds for `holder`, at most once per hold in this process.
-/// Other lock types do not warn, because they may protect long-running jobs. Must be called after
-/// observe_entries().
+/// Warns if `holder` has blocked a ZLock for several seconds. The process warns only once each time
+/// that a holder acquires the lock. Other lock types do not warn, because they may protect
+/// long-running jobs. Must be called after observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
 /// Warns if this process has waited a long time for a holder whose lease has now expired.
 void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
                          Clock::duration waited) noexcept;
 
-/// Warns that many calls of this process have been pending at the key for `time`.
+/// Warns that the key has had a long queue of calls in this process for `time`.
 void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexcept;
 
 /// Emits an event and a warning for an acquire that was rejected by LockOptions::max_pending.

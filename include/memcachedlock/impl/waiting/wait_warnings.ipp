@@ -24,7 +24,7 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
 
 /// Returns a suffix for a queue warning if a slow server is causing the queue, and otherwise an
 /// empty string.
-std::string slow_server_text(const RoutedLock& lock) noexcept {
+std::string slow_server_hint(const RoutedLock& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
   return text_or_oom([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
@@ -64,7 +64,7 @@ void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexc
   lock.warn(WarningKind::long_queue,
             "the queue for \"{}\" has been long for over {} s; set ZLockOptions::max_pending "
             "to limit the queue and reject further calls{}",
-            lock->key.text(), time.count(), slow_server_text(lock));
+            lock->key.text(), time.count(), slow_server_hint(lock));
 }
 
 void report_overload(const RoutedLock& lock) noexcept {
@@ -73,13 +73,13 @@ void report_overload(const RoutedLock& lock) noexcept {
   lock.warn(
       WarningKind::overloaded,
       "calls for \"{}\" are rejected, because this process has reached its max_pending of {}{}",
-      lock->key.text(), lock->options.max_pending, slow_server_text(lock));
+      lock->key.text(), lock->options.max_pending, slow_server_hint(lock));
 }
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
-  // Count the call for report_recovery() only if the whole server has failed. That function reports
-  // recovery as soon as any key is acquired, which would be wrong after an error that affects only
-  // this key.
+  // A nonzero `unlocked_runs` makes report_recovery() log that the server has recovered as soon as
+  // any key is acquired there. So count this call only if the whole server has failed, and not if
+  // the error affects only this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_skipped();
   if (is_outage) ++lock.server().health().unlocked_runs;

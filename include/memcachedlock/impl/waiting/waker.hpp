@@ -20,9 +20,9 @@ class ThreadWaker : private NotificationSocket::Reader {
   /// Returns at `until` or after wake(). Rechecks the clock once per second, because the system's
   /// timed waits use a clock that does not advance while the machine is suspended.
   void wait_until(Clock::time_point until);
-  /// Like the other overload, but does not recheck the clock once per second. Callers that must
-  /// notice a suspend of the machine pass an `until` that is near enough. While waiting, reads
-  /// `notification_socket` if it is non-null and no other thread is reading it.
+  /// Like the other overload, but does not recheck the clock once per second. A caller that must
+  /// wake up promptly after the machine was suspended has to sleep in short intervals itself. While
+  /// waiting, reads `notification_socket` if it is non-null and no other thread is reading it.
   void wait_until(Clock::time_point until, NotificationSocket* notification_socket);
 
  private:
@@ -30,14 +30,14 @@ class ThreadWaker : private NotificationSocket::Reader {
   void sleep(Clock::time_point until, NotificationSocket* notification_socket,
              Clock::duration longest_sleep);
 
-  const unsigned generation_ = process_generation();
+  const unsigned process_generation_ = process_generation();
   std::mutex mutex_;
-  std::condition_variable changed_;
+  std::condition_variable state_changed_;
   bool woken_ = false;
   bool is_socket_reader_ = false;
-  // The socket that the thread `reader_` is currently blocked on.
+  // The socket that the thread `reader_thread_` is currently blocked on.
   NotificationSocket* socket_being_read_ = nullptr;
-  std::thread::id reader_;
+  std::thread::id reader_thread_;
 };
 
 }  // namespace memcachedlock::detail

@@ -10,8 +10,8 @@ namespace memcachedlock::detail {
 namespace {
 
 /// A timed wait that pthread_cancel() can interrupt, and that may return early. libstdc++ 11
-/// declares its waits noexcept, so cancellation would abort the process there, and pthreads is
-/// called directly instead.
+/// declares its condition variable waits noexcept, so a cancellation inside them would abort the
+/// process. With that version, this function calls pthreads directly.
 void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mutex>& lock,
                       Clock::duration pause) {
 #if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
@@ -31,33 +31,34 @@ void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mu
 }  // namespace
 
 void ThreadWaker::wake() {
-  if (generation_ != process_generation()) return;
+  if (process_generation_ != process_generation()) return;
   const std::lock_guard lock(mutex_);
   woken_ = true;
   // Interrupt the socket read, unless the caller is the reading thread itself, delivering a
   // notification that it has just received.
-  if (socket_being_read_ != nullptr && reader_ != std::this_thread::get_id())
+  if (socket_being_read_ != nullptr && reader_thread_ != std::this_thread::get_id())
     socket_being_read_->interrupt();
-  changed_.notify_one();
+  state_changed_.notify_one();
 }
 
 void ThreadWaker::take_over() noexcept {
   const std::lock_guard lock(mutex_);
   is_socket_reader_ = true;
-  changed_.notify_one();
+  state_changed_.notify_one();
 }
 
 void ThreadWaker::wait_until(Clock::time_point until) { sleep(until, nullptr, max_sleep); }
 
 void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notification_socket) {
   constexpr auto unlimited_sleep = Clock::duration::max();
-  if (generation_ != process_generation() || notification_socket == nullptr ||
+  if (process_generation_ != process_generation() || notification_socket == nullptr ||
       !notification_socket->is_open()) {
     sleep(until, nullptr, unlimited_sleep);
     return;
   }
-  /// Offers this thread as a reader of the notification socket while in scope. The destructor
-  /// withdraws the offer, even if the thread is cancelled.
+  /// Only one waiting thread at a time reads the notification socket. This class registers the
+  /// calling thread as a candidate for that role, and its destructor unregisters the thread even
+  /// after pthread_cancel().
   class ReaderScope {
    public:
     ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)
@@ -82,7 +83,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
 
 void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notification_socket,
                         Clock::duration longest_sleep) {
-  if (generation_ != process_generation()) {
+  if (process_generation_ != process_generation()) {
     // In a forked child, the mutex may have been left locked by one of the parent's threads.
     constexpr std::chrono::milliseconds pause{50};
     std::this_thread::sleep_for(std::min<Clock::duration>(until - Clock::now(), pause));
@@ -92,11 +93,11 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
   for (auto now = Clock::now(); !woken_ && now < until; now = Clock::now()) {
     const auto pause = std::min(until - now, longest_sleep);
     if (notification_socket == nullptr || !is_socket_reader_ || !notification_socket->is_open()) {
-      wait_cancellably(changed_, lock, pause);
+      wait_cancellably(state_changed_, lock, pause);
       continue;
     }
     socket_being_read_ = notification_socket;
-    reader_ = std::this_thread::get_id();
+    reader_thread_ = std::this_thread::get_id();
     lock.unlock();
     notification_socket->receive(now + pause);
     lock.lock();
