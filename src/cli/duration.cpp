@@ -24,26 +24,26 @@ constexpr std::array<Unit, 6> duration_units{{
     {604'800'000, {"w", "week", "weeks"}},
 }};
 
-/// Consumes and returns the longest prefix of `text` that consists of characters in `wanted`. Also
-/// skips any whitespace after that prefix.
-std::string_view take(std::string_view& text, std::string_view wanted) {
-  const std::string_view taken = text.substr(0, text.find_first_not_of(wanted));
+/// Consumes and returns the longest prefix of `text` that consists of characters in
+/// `allowed_chars`. Also skips any whitespace after that prefix.
+std::string_view take_prefix(std::string_view& text, std::string_view allowed_chars) {
+  const std::string_view taken = text.substr(0, text.find_first_not_of(allowed_chars));
   text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", taken.size()), text.size()));
   return taken;
 }
 
 std::optional<double> take_number(std::string_view& text) {
-  const std::string_view digits = take(text, "0123456789.");
+  const std::string_view digits = take_prefix(text, "0123456789.");
   const char* const end = digits.data() + digits.size();
   double number = 0;
-  const auto read = std::from_chars(digits.data(), end, number, std::chars_format::fixed);
-  if (read.ec != std::errc{} || read.ptr != end) return std::nullopt;
+  const auto parse_result = std::from_chars(digits.data(), end, number, std::chars_format::fixed);
+  if (parse_result.ec != std::errc{} || parse_result.ptr != end) return std::nullopt;
   return number;
 }
 
 /// Consumes the name of a unit and returns the unit's length in milliseconds.
 std::optional<double> take_unit(std::string_view& text) {
-  const std::string_view name = take(text, "abcdefghijklmnopqrstuvwxyz");
+  const std::string_view name = take_prefix(text, "abcdefghijklmnopqrstuvwxyz");
   if (name.empty()) return std::nullopt;
   for (const Unit& unit : duration_units) {
     if (std::count(unit.names.begin(), unit.names.end(), name) > 0) return unit.milliseconds;
@@ -54,19 +54,19 @@ std::optional<double> take_unit(std::string_view& text) {
 }  // namespace
 
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
-  take(text, "");
-  double sum = 0;
+  take_prefix(text, "");
+  double total_ms = 0;
   for (bool is_first = true; is_first || !text.empty(); is_first = false) {
     const auto number = take_number(text);
     // Only a single number may lack its unit, because "1h30" could mean minutes or seconds.
     const auto unit = is_first && text.empty() ? std::optional(1'000.0) : take_unit(text);
     if (!number || !unit) return std::nullopt;
-    sum += *number * *unit;
+    total_ms += *number * *unit;
   }
-  constexpr double max_milliseconds = 1e12;  // ms
-  if (sum > max_milliseconds) return std::nullopt;
+  constexpr double max_milliseconds = 1e12;  // about 31 years
+  if (total_ms > max_milliseconds) return std::nullopt;
   // Round a tiny positive duration up to 1 ms, because 0 means "no limit" for some options.
-  return std::chrono::milliseconds(std::max(std::llround(sum), sum > 0 ? 1LL : 0LL));
+  return std::chrono::milliseconds(std::max(std::llround(total_ms), total_ms > 0 ? 1LL : 0LL));
 }
 
 }  // namespace memcachedlock::cli

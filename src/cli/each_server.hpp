@@ -16,17 +16,17 @@ namespace memcachedlock::cli {
 ///
 /// The queries normally run one after another, which needs few threads and file descriptors. If a
 /// query is slow, the next one starts concurrently, so that all of them start within the first half
-/// of `limit`. If no thread can be created, a query is deferred until its result is read.
+/// of `time_limit`. If no thread can be created, a query is deferred until its result is read.
 template <class Query>
-auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
+auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds time_limit,
                        const Query& query) {
-  constexpr std::chrono::milliseconds max_head_start{100};
-  const auto head_start =
-      std::min<std::chrono::milliseconds>(max_head_start, limit / 2 / std::ssize(client.servers()));
+  constexpr std::chrono::milliseconds max_start_interval{100};
+  const auto start_interval = std::min<std::chrono::milliseconds>(
+      max_start_interval, time_limit / 2 / std::ssize(client.servers()));
   std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> responses;
   for (const ServerAddress& server : client.servers()) {
     responses.push_back(std::async(std::launch::async | std::launch::deferred, query, server));
-    responses.back().wait_for(head_start);
+    responses.back().wait_for(start_interval);
   }
   return responses;
 }

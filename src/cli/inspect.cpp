@@ -37,9 +37,9 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
     print(fmt::format("{} is free\n", printable(key)));
   }
   if (lock) return status::success;
-  const ServerAddress& home = client.server_of(key, common.scope);
-  const std::string note = format_restart_guard(diagnose(client, home, /*rounds=*/1));
-  if (!note.empty()) warn(fmt::format("{}: {}", home.to_string(), note));
+  const ServerAddress& key_server = client.server_of(key, common.scope);
+  const std::string note = format_restart_guard(diagnose(client, key_server, /*rounds=*/1));
+  if (!note.empty()) warn(fmt::format("{}: {}", key_server.to_string(), note));
   return status::negative;
 }
 
@@ -56,12 +56,13 @@ int add_locks(std::future<std::vector<LockStatus>>& response, std::vector<LockSt
   });
 }
 
-std::string table_of(const std::vector<LockStatus>& locks, bool several_servers, bool color) {
+std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_server_column,
+                              bool color) {
   std::vector<std::vector<std::string>> rows{lock_table_header()};
-  if (several_servers) rows.front().emplace_back("SERVER");
+  if (shows_server_column) rows.front().emplace_back("SERVER");
   for (const LockStatus& lock : locks) {
     rows.push_back(lock_table_row(lock));
-    if (several_servers) rows.back().push_back(lock.server);
+    if (shows_server_column) rows.back().push_back(lock.server);
     add_move_column(rows, lock);
   }
   return format_table(rows, color);
@@ -81,7 +82,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
   int result = status::success;
   for (auto& response : responses) result = std::max(result, add_locks(response, locks));
   const Scope scope(client, common.scope);
-  std::erase_if(locks, [&](const LockStatus& lock) { return !scope.has(lock); });
+  std::erase_if(locks, [&](const LockStatus& lock) { return !scope.contains(lock); });
 
   std::string names;
   nlohmann::json json_output = nlohmann::json::array();
@@ -96,7 +97,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
   } else if (options.names) {
     print(names);
   } else if (result == status::success || !locks.empty()) {
-    print(table_of(locks, client.servers().size() > 1, common.color));
+    print(format_lock_table(locks, client.servers().size() > 1, common.color));
   }
   return result;
 }
@@ -104,7 +105,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
 namespace {
 
 /// Shows the holder and prompts the user to confirm breaking the lock.
-bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
+bool ask_to_confirm_break(const CommonOptions& common, const LockStatus& lock) {
   if (isatty(STDIN_FILENO) == 0) {
     throw UsageError(
         "break requires confirmation, but standard input is not a terminal; use --yes");
@@ -125,7 +126,7 @@ bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
 int break_lock(const CommonOptions& common, const std::string& key, bool yes) {
   const MemcachedClient client = common.connect();
   const auto lock = inspect(client, key, common.scope);
-  if (lock && !yes && !is_confirmed(common, *lock)) return status::negative;
+  if (lock && !yes && !ask_to_confirm_break(common, *lock)) return status::negative;
   const Broken outcome = lock ? memcachedlock::break_lock(client, *lock) : Broken::changed;
   const bool freed = outcome == Broken::freed;
   if (common.json) {

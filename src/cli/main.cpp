@@ -38,15 +38,15 @@ struct CommandLine {
   CommandLine& operator=(const CommandLine&) = delete;
 
   void add_common_options();
-  void add_tls();
-  void add_run();
+  void add_tls_options();
+  void add_run_command();
   void add_wait_options(CLI::App& command);
   void add_mode_options(CLI::App& command);
   void add_lease_options(CLI::App& command);
   void add_loss_options(CLI::App& command);
   void add_admin_commands();
-  void add_servers();
-  void add_key(CLI::App& command, const std::string& text);
+  void add_servers_command();
+  void add_key_option(CLI::App& command, const std::string& help_text);
   /// Parses the command line. For `run`, the words after `--` are the command to execute. Throws
   /// CLI::ParseError and UsageError.
   void parse(std::vector<std::string> arguments);
@@ -59,33 +59,34 @@ struct CommandLine {
   MoveServersOptions move;
   std::string color = "auto";
   std::string key;
-  std::vector<std::string> also;
-  std::string shell;
-  bool yes = false;
+  std::vector<std::string> additional_keys;
+  std::string shell_command;
+  bool skips_confirmation = false;
   bool fails_on_expiry = false;
   std::function<int()> action;
 };
 
 /// Adds an option whose value is a duration, and passes the value to `set`.
-void add_duration(CLI::App& app, const std::string& name, const std::string& text,
-                  const std::function<void(milliseconds)>& set) {
-  std::string names = name;
-  std::replace(names.begin(), names.end(), ',', '/');
-  const auto read = [names, set](const std::string& value) {
-    if (const auto duration = parse_duration(value)) return set(*duration);
+void add_duration_option(CLI::App& app, const std::string& name, const std::string& help_text,
+                         const std::function<void(milliseconds)>& on_value) {
+  std::string names_for_message = name;
+  std::replace(names_for_message.begin(), names_for_message.end(), ',', '/');
+  const auto parse_value = [names_for_message, on_value](const std::string& value) {
+    if (const auto duration = parse_duration(value)) return on_value(*duration);
     throw UsageError(
         fmt::format("{}: \"{}\" is not a valid duration; use a value such as 500ms, 30s, 5min, "
                     "1h30m or 1d, or a number of seconds (maximum: 31 years)",
-                    names, value));
+                    names_for_message, value));
   };
-  app.add_option_function<std::string>(name, read, text)->type_name("DURATION");
+  app.add_option_function<std::string>(name, parse_value, help_text)->type_name("DURATION");
 }
 
-/// Adds a repeatable option and passes each value to `add`. The option is not bound to a vector,
-/// because CLI11 would then interpret the value "{}" as an empty list.
-CLI::Option* add_repeated(CLI::App& app, const std::string& name, const std::string& text,
-                          const std::function<void(std::string)>& add) {
-  return app.add_option(name)->description(text)->take_all()->each(add);
+/// Adds a repeatable option and passes each value to `on_value`. The option is not bound to a
+/// vector, because CLI11 would then interpret the value "{}" as an empty list.
+CLI::Option* add_repeated_option(CLI::App& app, const std::string& name,
+                                 const std::string& help_text,
+                                 const std::function<void(std::string)>& on_value) {
+  return app.add_option(name)->description(help_text)->take_all()->each(on_value);
 }
 
 /// Protects an argument from CLI11's special syntax, which reads "[a,b]" as a list, "[[xx]]" as
@@ -109,20 +110,20 @@ void unescape_values(CLI::App& app) {
 
 /// Adds an option whose value is a decimal number. Leading zeros are stripped, because CLI11 would
 /// parse 010 as octal.
-CLI::Option* add_number(CLI::App& app, const std::string& name, int& number,
-                        const std::string& text) {
+CLI::Option* add_number_option(CLI::App& app, const std::string& name, int& number,
+                               const std::string& help_text) {
   const auto without_leading_zeros = [](std::string value) {
     while (value.size() > 1 && value[0] == '0' && value[1] >= '0' && value[1] <= '9')
       value.erase(0, 1);
     return value;
   };
-  return app.add_option(name, number, text)->transform(without_leading_zeros)->type_name("N");
+  return app.add_option(name, number, help_text)->transform(without_leading_zeros)->type_name("N");
 }
 
 /// Returns the name of the subcommand: the first word that is neither an option nor the value of a
 /// common option. Returns an empty string if there is none.
-std::string subcommand(const CLI::App& app, std::vector<std::string>::const_iterator begin,
-                       std::vector<std::string>::const_iterator end) {
+std::string find_subcommand(const CLI::App& app, std::vector<std::string>::const_iterator begin,
+                            std::vector<std::string>::const_iterator end) {
   for (auto pos = begin; pos != end; ++pos) {
     if (!pos->starts_with('-')) return *pos;
     const CLI::Option* const option = app.get_option_no_throw(*pos);
@@ -144,18 +145,18 @@ CommandLine::CommandLine() {
       "Write durations as 500ms, 30s, 5min, 1h30m or 1d. A number without a unit means seconds.\n"
       "See memcachedlock(1) for details.");
   add_common_options();
-  add_tls();
-  add_run();
+  add_tls_options();
+  add_run_command();
   add_admin_commands();
-  add_servers();
+  add_servers_command();
   unescape_values(app);
 }
 
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
 /// with a dash.
-void CommandLine::add_key(CLI::App& command, const std::string& text) {
+void CommandLine::add_key_option(CLI::App& command, const std::string& help_text) {
   // Without option_text(), the help marks both spellings as REQUIRED.
-  command.add_option("KEY,--key", key, text + " (write --key=KEY if it begins with a dash)")
+  command.add_option("KEY,--key", key, help_text + " (write --key=KEY if it begins with a dash)")
       ->required()
       ->option_text("TEXT");
 }
@@ -181,46 +182,49 @@ void CommandLine::add_common_options() {
          "--password-file", common.password_file,
          "Read the password from the first line of FILE (default: use $MEMCACHEDLOCK_PASSWORD)")
       ->type_name("FILE");
-  add_duration(app, "--request-timeout",
-               "Set the network timeout for connecting and for each response (default: 1s)",
-               [this](milliseconds limit) { common.request_timeout = limit; });
+  add_duration_option(app, "--request-timeout",
+                      "Set the network timeout for connecting and for each response (default: 1s)",
+                      [this](milliseconds limit) { common.request_timeout = limit; });
   app.add_flag("--json", common.json, "Print the output as JSON");
   app.add_option("--colour,--color", color, "Choose when to color the output (default: auto)")
       ->check(CLI::IsMember({"auto", "always", "never"}))
       ->type_name("WHEN");
 }
 
-void CommandLine::add_tls() {
+void CommandLine::add_tls_options() {
   app.add_flag("--tls", common.uses_tls,
                "Connect with TLS (implied by the TLS options below and by MEMCACHEDLOCK_TLS=on)");
-  const auto add = [this](const char* name, std::string& value, const char* text,
-                          const char* type) {
+  const auto add_tls_option = [this](const char* name, std::string& value, const char* help_text,
+                                     const char* type) {
     // Each of these options enables TLS even if its value is empty, so that an unset shell variable
     // cannot silently disable encryption.
-    app.add_option(name, value, text)
+    app.add_option(name, value, help_text)
         ->each([this](const std::string&) { common.uses_tls = true; })
         ->type_name(type);
   };
-  add("--tls-ca", common.tls.ca_file,
+  add_tls_option(
+      "--tls-ca", common.tls.ca_file,
       "Verify servers against these CA certificates (default: $MEMCACHEDLOCK_TLS_CA, or the "
       "system's trust store)",
       "FILE");
-  add("--tls-cert", common.tls.certificate_file,
-      "Present this client certificate (default: $MEMCACHEDLOCK_TLS_CERT)", "FILE");
-  add("--tls-key", common.tls.key_file,
+  add_tls_option("--tls-cert", common.tls.certificate_file,
+                 "Present this client certificate (default: $MEMCACHEDLOCK_TLS_CERT)", "FILE");
+  add_tls_option(
+      "--tls-key", common.tls.key_file,
       "Use this private key for the client certificate (default: $MEMCACHEDLOCK_TLS_KEY)", "FILE");
-  add("--tls-name", common.tls.server_name,
+  add_tls_option(
+      "--tls-name", common.tls.server_name,
       "Require this name in server certificates (default: $MEMCACHEDLOCK_TLS_NAME, or each "
       "server's host)",
       "NAME");
 }
 
-void CommandLine::add_run() {
+void CommandLine::add_run_command() {
   CLI::App& command = *app.add_subcommand(
       "run", "Run a command while holding a lock: run KEY [options] -- command args...");
-  add_key(command, "Lock this key");
+  add_key_option(command, "Lock this key");
   command
-      .add_option("--shell,--command,-c", shell,
+      .add_option("--shell,--command,-c", shell_command,
                   "Run COMMAND with /bin/sh, instead of a command after --")
       ->type_name("COMMAND");
   add_wait_options(command);
@@ -244,21 +248,21 @@ void CommandLine::add_run() {
   command.callback([this] {
     action = [this] {
       run.keys = {key};
-      run.keys.insert(run.keys.end(), also.begin(), also.end());
+      run.keys.insert(run.keys.end(), additional_keys.begin(), additional_keys.end());
       return cli::run(common, run);
     };
   });
 }
 
 void CommandLine::add_wait_options(CLI::App& command) {
-  add_duration(command, "--wait,-w",
-               "Give up if the lock is not acquired within this time (default: no limit)",
-               [this](milliseconds limit) { run.wait = limit; });
+  add_duration_option(command, "--wait,-w",
+                      "Give up if the lock is not acquired within this time (default: no limit)",
+                      [this](milliseconds limit) { run.wait = limit; });
   command.add_flag_callback(
       "--no-wait,--nonblock,--nb,-n", [this] { run.wait = milliseconds(0); },
       "Give up instead of waiting if the lock is held");
-  add_number(command, "--conflict-exit-code,-E", run.conflict_status,
-             "Exit with this status if the lock is not acquired in time (default: 1)")
+  add_number_option(command, "--conflict-exit-code,-E", run.conflict_status,
+                    "Exit with this status if the lock is not acquired in time (default: 1)")
       ->check(CLI::Range(0, 255));
   command.add_flag("--strict", run.strict,
                    "Wait for earlier leases to expire if memcached is new, restarted or flushed");
@@ -276,14 +280,15 @@ void CommandLine::add_wait_options(CLI::App& command) {
 /// Adds the options that say which keys to lock, and whether other processes may hold them too.
 void CommandLine::add_mode_options(CLI::App& command) {
   CLI::Option* const also_option =
-      add_repeated(command, "--also", "Lock this key as well (multi-key lock; can be repeated)",
-                   [this](const std::string& other) { also.push_back(other); })
+      add_repeated_option(command, "--also",
+                          "Lock this key as well (multi-key lock; can be repeated)",
+                          [this](const std::string& other) { additional_keys.push_back(other); })
           ->type_name("KEY");
   CLI::Option* const shared =
       command.add_flag("--shared,-s", run.shared, "Acquire a shared (read) lock");
   CLI::Option* const slots =
-      add_number(command, "--slots", run.slots,
-                 "Allow up to N concurrent holders, as a semaphore (default: 1)")
+      add_number_option(command, "--slots", run.slots,
+                        "Allow up to N concurrent holders, as a semaphore (default: 1)")
           ->excludes(shared);
   command
       .add_flag("--majority", run.majority,
@@ -300,16 +305,18 @@ void CommandLine::add_mode_options(CLI::App& command) {
 /// Adds the options for the lease duration, the minimum and maximum hold times, and the holder's
 /// note.
 void CommandLine::add_lease_options(CLI::App& command) {
-  add_duration(command, "--lease,--timeout",
-               "Set the lease duration (TTL), which is how long others wait if this host crashes "
-               "(default: 30s)",
-               [this](milliseconds lease) { run.lease = lease; });
-  add_duration(command, "--max-hold",
-               "Treat the lock as lost after holding it for this long (default: no limit)",
-               [this](milliseconds time) { run.max_hold = time; });
-  add_duration(command, "--at-least",
-               "Keep the key locked for at least this long, unless the command fails (default: 0)",
-               [this](milliseconds time) { run.at_least = time; });
+  add_duration_option(
+      command, "--lease,--timeout",
+      "Set the lease duration (TTL), which is how long others wait if this host crashes "
+      "(default: 30s)",
+      [this](milliseconds lease) { run.lease = lease; });
+  add_duration_option(command, "--max-hold",
+                      "Treat the lock as lost after holding it for this long (default: no limit)",
+                      [this](milliseconds time) { run.max_hold = time; });
+  add_duration_option(
+      command, "--at-least",
+      "Keep the key locked for at least this long, unless the command fails (default: 0)",
+      [this](milliseconds time) { run.at_least = time; });
   command.add_flag("--even-if-failed", run.even_if_failed,
                    "Apply --at-least even if the command fails");
   command
@@ -327,42 +334,48 @@ void CommandLine::add_loss_options(CLI::App& command) {
           "Terminate the command, kill it or let it continue if the lock is lost (default: term)")
       ->check(CLI::IsMember({"term", "kill", "ignore"}))
       ->type_name("ACTION");
-  add_duration(command, "--grace",
-               "Wait this long between SIGTERM and SIGKILL if the lock is lost (default: 10s)",
-               [this](milliseconds grace) { run.grace = grace; });
+  add_duration_option(
+      command, "--grace",
+      "Wait this long between SIGTERM and SIGKILL if the lock is lost (default: 10s)",
+      [this](milliseconds grace) { run.grace = grace; });
 }
 
 void CommandLine::add_admin_commands() {
-  const auto add = [this](const char* name, const char* text, std::function<int()> handler) {
-    CLI::App* command = app.add_subcommand(name, text);
+  const auto add_command = [this](const char* name, const char* help_text,
+                                  std::function<int()> handler) {
+    CLI::App* command = app.add_subcommand(name, help_text);
     command->callback([this, handler = std::move(handler)] { action = handler; });
     return command;
   };
-  CLI::App* inspect_command = add("inspect", "Show the holder and the waiters of a lock",
-                                  [this] { return inspect_lock(common, key); });
-  add_key(*inspect_command, "Inspect this key");
-  CLI::App* all = add("list", "List all locks", [this] { return cli::list(common, list); });
-  all->add_flag("--names", list.names, "Print only the keys, one per line");
-  add_duration(*all, "--within", "Limit the total time for listing all servers (default: 1m)",
-               [this](milliseconds time) { list.within = time; });
-  CLI::App* top_command = add("top", "Monitor locks, queues and command rates (press q to quit)",
-                              [this] { return cli::top(common, top); });
-  add_duration(*top_command, "--interval,-d", "Set the refresh interval (default: 1s)",
-               [this](milliseconds time) { top.interval = time; });
-  add_number(*top_command, "--count,-n", top.count, "Exit after N updates (default: no limit)")
+  CLI::App* inspect_command = add_command("inspect", "Show the holder and the waiters of a lock",
+                                          [this] { return inspect_lock(common, key); });
+  add_key_option(*inspect_command, "Inspect this key");
+  CLI::App* list_command =
+      add_command("list", "List all locks", [this] { return cli::list(common, list); });
+  list_command->add_flag("--names", list.names, "Print only the keys, one per line");
+  add_duration_option(*list_command, "--within",
+                      "Limit the total time for listing all servers (default: 1m)",
+                      [this](milliseconds time) { list.within = time; });
+  CLI::App* top_command =
+      add_command("top", "Monitor locks, queues and command rates (press q to quit)",
+                  [this] { return cli::top(common, top); });
+  add_duration_option(*top_command, "--interval,-d", "Set the refresh interval (default: 1s)",
+                      [this](milliseconds time) { top.interval = time; });
+  add_number_option(*top_command, "--count,-n", top.count,
+                    "Exit after N updates (default: no limit)")
       ->check(CLI::Range(1, std::numeric_limits<int>::max()));
   CLI::App* break_command =
-      add("break", "Force the release of a lock whose holder has crashed or hangs",
-          [this] { return cli::break_lock(common, key, yes); });
-  add_key(*break_command, "Release this key");
-  break_command->add_flag("--yes,-y", yes, "Skip the confirmation prompt");
-  add("doctor", "Check the health and configuration of the servers",
-      [this] { return doctor(common, fails_on_expiry); })
+      add_command("break", "Force the release of a lock whose holder has crashed or hangs",
+                  [this] { return cli::break_lock(common, key, skips_confirmation); });
+  add_key_option(*break_command, "Release this key");
+  break_command->add_flag("--yes,-y", skips_confirmation, "Skip the confirmation prompt");
+  add_command("doctor", "Check the health and configuration of the servers",
+              [this] { return doctor(common, fails_on_expiry); })
       ->add_flag("--fail-on-expiry", fails_on_expiry,
                  "Exit with status 1 if a certificate expires within two weeks");
 }
 
-void CommandLine::add_servers() {
+void CommandLine::add_servers_command() {
   CLI::App& servers = *app.add_subcommand("servers", "Show or change the server list");
   servers.require_subcommand(1);
   servers.fallthrough();
@@ -373,16 +386,17 @@ void CommandLine::add_servers() {
   command.add_option("--to", move.to, "Switch to this server list (same format as --servers)")
       ->required()
       ->type_name("LIST");
-  add_duration(
+  add_duration_option(
       command, "--wait",
       "Wait this long, but at least 2s, for old leases to expire (default: the longest lease used)",
       [this](milliseconds time) { move.move.wait = time; });
-  add_repeated(command, "--gone", "Skip this server of the old list, which has failed permanently",
-               [this](const std::string& servers_gone) {
-                 for (const ServerAddress& server : parse_servers(servers_gone)) {
-                   move.move.gone.push_back(server);
-                 }
-               })
+  add_repeated_option(command, "--gone",
+                      "Skip this server of the old list, which has failed permanently",
+                      [this](const std::string& servers_gone) {
+                        for (const ServerAddress& server : parse_servers(servers_gone)) {
+                          move.move.gone.push_back(server);
+                        }
+                      })
       ->allow_extra_args()
       ->type_name("HOST:PORT");
   CLI::Option* const begin = command.add_flag_callback(
@@ -398,12 +412,12 @@ void CommandLine::add_servers() {
 }
 
 void CommandLine::parse(std::vector<std::string> arguments) {
-  const auto end = std::find(arguments.begin(), arguments.end(), "--");
-  const bool is_run_command =
-      end != arguments.end() && subcommand(app, arguments.begin(), end) == "run";
+  const auto double_dash = std::find(arguments.begin(), arguments.end(), "--");
+  const bool is_run_command = double_dash != arguments.end() &&
+                              find_subcommand(app, arguments.begin(), double_dash) == "run";
   if (is_run_command) {
-    run.command.assign(end + 1, arguments.end());
-    arguments.erase(end, arguments.end());
+    run.command.assign(double_dash + 1, arguments.end());
+    arguments.erase(double_dash, arguments.end());
   }
   // CLI11 would consume the next argument as the value of `--option=`, so split it into `--option`
   // and an empty argument.
@@ -419,10 +433,10 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   common.color = color == "always" || (color == "auto" && isatty(STDOUT_FILENO) != 0 &&
                                        std::getenv("NO_COLOR") == nullptr);
   if (!app.got_subcommand("run")) return;
-  if (!shell.empty()) {
+  if (!shell_command.empty()) {
     if (!run.command.empty())
       throw UsageError("specify either --shell or a command after --, not both");
-    run.command = {"/bin/sh", "-c", shell};
+    run.command = {"/bin/sh", "-c", shell_command};
   }
   if (run.command.empty()) {
     throw UsageError(
@@ -447,65 +461,67 @@ constexpr const char* dash_advice = "; if the key begins with a dash, write --ke
 
 bool is_option(const std::string& word) { return word.starts_with('-'); }
 
-std::string explain_missing_command(const CommandLine& line,
+std::string explain_missing_command(const CommandLine& command_line,
                                     const std::vector<std::string>& arguments,
-                                    const std::vector<std::string>& extra) {
-  const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
-  constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
-  if (!extra.empty() && is_option(extra.front()))
+                                    const std::vector<std::string>& unparsed_words) {
+  const std::string word = find_subcommand(command_line.app, arguments.begin(), arguments.end());
+  constexpr const char* command_names = "run, inspect, list, top, break, doctor, servers";
+  if (!unparsed_words.empty() && is_option(unparsed_words.front()))
     return fmt::format("expected a command before {}; the commands are: {}",
-                       up_to_first_option(extra), all);
-  if (word.empty()) return fmt::format("missing command; the commands are: {}", all);
-  return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
+                       up_to_first_option(unparsed_words), command_names);
+  if (word.empty()) return fmt::format("missing command; the commands are: {}", command_names);
+  return fmt::format("unknown command \"{}\"; the commands are: {}", word, command_names);
 }
 
-std::string explain_extra_arguments(const CommandLine& line,
-                                    const std::vector<std::string>& extra) {
-  const bool any_option = std::any_of(extra.begin(), extra.end(), is_option);
+std::string explain_extra_arguments(const CommandLine& command_line,
+                                    const std::vector<std::string>& unparsed_words) {
+  const bool any_option = std::any_of(unparsed_words.begin(), unparsed_words.end(), is_option);
   const char* advice = any_option ? dash_advice : "";
-  if (line.app.got_subcommand("run")) {
-    const bool has_command = !line.run.command.empty();
+  if (command_line.app.got_subcommand("run")) {
+    const bool has_command = !command_line.run.command.empty();
     advice = has_command && any_option ? "; run has no such option" : "; put the command after --";
   }
-  return fmt::format("unexpected arguments: {}{}", up_to_first_option(extra), advice);
+  return fmt::format("unexpected arguments: {}{}", up_to_first_option(unparsed_words), advice);
 }
 
 /// Explains a parse error: what is wrong, and what to write instead.
-std::string explain(const CommandLine& line, const CLI::ParseError& error,
-                    const std::vector<std::string>& arguments) {
+std::string explain_parse_error(const CommandLine& command_line, const CLI::ParseError& error,
+                                const std::vector<std::string>& arguments) {
   if (dynamic_cast<const CLI::ArgumentMismatch*>(&error) != nullptr) return error.what();
 
-  const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
-  if (up_to_first_option(extra) == "--password")
+  const std::vector<std::string> unparsed_words = command_line.app.remaining(/*recurse=*/true);
+  if (up_to_first_option(unparsed_words) == "--password")
     return "--password is not supported, because other users can read command lines; use "
            "--password-file or set MEMCACHEDLOCK_PASSWORD";
-  if (line.app.get_subcommands().empty()) return explain_missing_command(line, arguments, extra);
+  if (command_line.app.get_subcommands().empty())
+    return explain_missing_command(command_line, arguments, unparsed_words);
   if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr)
-    return explain_extra_arguments(line, extra);
+    return explain_extra_arguments(command_line, unparsed_words);
 
   std::string text = error.what();
   const bool is_missing = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
   if (is_missing && text.starts_with("--key")) return std::string("KEY is required") + dash_advice;
   if (is_missing && text.starts_with("--to"))
     return "servers move requires the new server list: --to LIST";
-  if (is_missing && line.app.got_subcommand("servers"))
+  if (is_missing && command_line.app.got_subcommand("servers"))
     return "servers requires a subcommand: show or move";
   return text;
 }
 
 int parse_and_run(const std::vector<std::string>& arguments) {
-  CommandLine line;
+  CommandLine command_line;
   try {
-    line.parse(arguments);
+    command_line.parse(arguments);
   } catch (const CLI::Success& early_exit) {  // --help, --version
-    const int result = line.app.exit(early_exit);
+    const int result = command_line.app.exit(early_exit);
     if (!std::cout.flush()) throw OutputError("cannot write to standard output");
     return result;
   } catch (const CLI::ParseError& error) {
-    return report_failure(
-        status::usage, unescaped(explain(line, error, arguments)) + " (see memcachedlock --help)");
+    return report_failure(status::usage,
+                          unescaped(explain_parse_error(command_line, error, arguments)) +
+                              " (see memcachedlock --help)");
   }
-  const int result = line.action();
+  const int result = command_line.action();
   print_and_flush("");
   return result;
 }
@@ -514,6 +530,6 @@ int parse_and_run(const std::vector<std::string>& arguments) {
 
 int main(int argc, char** argv) {
   open_standard_streams();
-  Child::note_arguments(argc, argv);
+  Child::remember_argv_memory(argc, argv);
   return cli::report_errors([&] { return parse_and_run({argv + 1, argv + argc}); });
 }

@@ -34,7 +34,7 @@ std::string read_password(const std::string& file) {
 // In the next two functions, a command-line option overrides the corresponding environment
 // variable.
 
-void add_tls(const CommonOptions& common, ClientOptions& options) {
+void apply_tls_options(const CommonOptions& common, ClientOptions& options) {
   if (!common.uses_tls) return;
   TlsOptions& tls = options.tls ? *options.tls : options.tls.emplace();
   for (const auto field : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
@@ -43,7 +43,7 @@ void add_tls(const CommonOptions& common, ClientOptions& options) {
   }
 }
 
-void add_credentials(const CommonOptions& common, ClientOptions& options) {
+void apply_credentials(const CommonOptions& common, ClientOptions& options) {
   if (!common.sasl_user.empty()) options.sasl_user = common.sasl_user;
   if (options.sasl_user.empty()) {
     if (common.password_file.empty()) return;
@@ -66,8 +66,8 @@ MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const
   options.prefix = prefix;
   options.notify = notify;
   options.observer = std::move(observer);
-  add_tls(*this, options);
-  add_credentials(*this, options);
+  apply_tls_options(*this, options);
+  apply_credentials(*this, options);
   return MemcachedClient(servers ? *servers : servers_from_environment(), std::move(options));
 }
 

@@ -14,8 +14,10 @@ int report_failure(int status, const std::string& line) {
   // Error messages quote invalid values, and the user may have passed a private key to any option
   // by mistake. Truncate the message where such a key begins, so that it does not end up in a log.
   // The second pattern is the Base64 encoding of the start of a PEM header.
-  const auto key = std::min(line.find("PRIVATE KEY-----"), line.find("LS0tLS1CRUdJT"));
-  warn(printable(key == std::string::npos ? line : line.substr(0, key) + "..."));
+  const auto private_key_start =
+      std::min(line.find("PRIVATE KEY-----"), line.find("LS0tLS1CRUdJT"));
+  warn(printable(
+      private_key_start == std::string::npos ? line : line.substr(0, private_key_start) + "..."));
   return status;
 }
 

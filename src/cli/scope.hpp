@@ -23,7 +23,7 @@ class Scope {
     item_prefix_ = Key(item_prefix_, scope_, "x").item();
     item_prefix_.pop_back();
   }
-  [[nodiscard]] bool has(const LockStatus& lock) const {
+  [[nodiscard]] bool contains(const LockStatus& lock) const {
     return lock.item.starts_with(item_prefix_);
   }
   /// Returns the key to print for --names, without its scope. Returns nullopt if the lock has a

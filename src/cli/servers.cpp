@@ -18,7 +18,7 @@ namespace memcachedlock::cli {
 
 namespace {
 
-std::string state_of(const ServerState& state) {
+std::string state_label(const ServerState& state) {
   if (!state.problem().empty()) return "?";
   if (state.list.empty()) return "not used yet";
   if (!state.confirmed) return "not confirmed";
@@ -27,7 +27,7 @@ std::string state_of(const ServerState& state) {
 }
 
 /// Describes the state of all servers together.
-std::string summary(const std::vector<ServerState>& states) {
+std::string summarize_servers(const std::vector<ServerState>& states) {
   std::vector<std::string> lists;
   for (const ServerState& state : states) {
     if (!state.in_use || !state.confirmed) continue;
@@ -59,7 +59,7 @@ std::string summary(const std::vector<ServerState>& states) {
 }
 
 nlohmann::json json_of(const ServerState& state) {
-  nlohmann::json result{{"server", state.server}, {"state", state_of(state)}};
+  nlohmann::json result{{"server", state.server}, {"state", state_label(state)}};
   if (!state.problem().empty()) {
     result["trouble"] = error_message(state.problem());
     return result;
@@ -77,11 +77,11 @@ nlohmann::json json_of(const ServerState& state) {
 
 /// Reports the progress of a server list change. On a terminal, the remaining time is updated in
 /// place.
-class Reporter {
+class ProgressReporter {
  public:
-  explicit Reporter(const MoveOptions& options) : may_suggest_wait_(!options.wait) {}
-  ~Reporter() {
-    if (has_open_line_) prompt("\n");
+  explicit ProgressReporter(const MoveOptions& options) : may_suggest_wait_option_(!options.wait) {}
+  ~ProgressReporter() {
+    if (needs_final_newline_) prompt("\n");
   }
   void operator()(const MoveProgress& progress) {
     const auto now = std::chrono::steady_clock::now();
@@ -92,7 +92,7 @@ class Reporter {
         break;
       case MoveProgress::Step::wait: {
         constexpr std::chrono::minutes long_wait{5};
-        if (progress.left > long_wait && std::exchange(may_suggest_wait_, false)) {
+        if (progress.left > long_wait && std::exchange(may_suggest_wait_option_, false)) {
           warn(
               "servers move waits for the longest lease that was used, even if it expired long "
               "ago; to finish sooner, interrupt it and run it again with --wait set to the longest "
@@ -104,7 +104,7 @@ class Reporter {
         constexpr std::chrono::seconds report_interval{10};
         if (is_terminal_) {
           prompt(fmt::format("\r{:<79}", text));
-          has_open_line_ = true;
+          needs_final_newline_ = true;
         } else if (now >= next_report_at_) {
           warn(text);
           next_report_at_ = now + report_interval;
@@ -112,7 +112,7 @@ class Reporter {
         break;
       }
       case MoveProgress::Step::finish:
-        if (std::exchange(has_open_line_, false)) prompt("\n");
+        if (std::exchange(needs_final_newline_, false)) prompt("\n");
         warn(fmt::format("step 3 of 3: switching all servers to {}", progress.to));
         break;
     }
@@ -120,8 +120,8 @@ class Reporter {
 
  private:
   const bool is_terminal_ = isatty(STDERR_FILENO) != 0;
-  bool may_suggest_wait_;
-  bool has_open_line_ = false;
+  bool may_suggest_wait_option_;
+  bool needs_final_newline_ = false;
   std::chrono::steady_clock::time_point next_report_at_{};
 };
 
@@ -144,12 +144,12 @@ int show_servers(const CommonOptions& common) {
   }
   std::vector<std::vector<std::string>> rows{{"SERVER", "STATE", "LONGEST LEASE", "LIST"}};
   for (const ServerState& state : states) {
-    rows.push_back({state.server, state_of(state),
+    rows.push_back({state.server, state_label(state),
                     state.list.empty() ? "" : format_duration(state.longest_lease),
                     state.next.empty() ? state.list : state.list + " > " + state.next});
   }
   print(format_table(rows, common.color));
-  print(summary(states) + '\n');
+  print(summarize_servers(states) + '\n');
   return result;
 }
 
@@ -161,7 +161,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
           "servers move requires confirmation, but standard input is not a terminal; use --yes");
     }
     const auto states = memcachedlock::show_servers(client);
-    std::string question = summary(states) + '\n';
+    std::string question = summarize_servers(states) + '\n';
     if (!options.move.gone.empty()) {
       question += "The servers named by --gone must stay shut down or empty permanently.\n";
     }
@@ -171,7 +171,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
       return status::negative;
     }
   }
-  Reporter report(options.move);
+  ProgressReporter report(options.move);
   MoveOptions move = options.move;
   move.progress = [&](const MoveProgress& progress) { report(progress); };
   const Moved outcome = memcachedlock::move_servers(client, options.to, move);

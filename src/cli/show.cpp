@@ -13,7 +13,7 @@ namespace memcachedlock::cli {
 
 namespace {
 
-constexpr std::string_view unknown = "-";
+constexpr std::string_view unknown_placeholder = "-";
 
 /// Maps the library options that appear in error messages to the corresponding command-line
 /// options. An empty replacement removes advice that applies only to the library.
@@ -56,7 +56,7 @@ nlohmann::json json_of(const std::optional<milliseconds>& time) {
 }
 
 std::string format_if_known(const std::optional<milliseconds>& time) {
-  return time ? format_duration(*time) : std::string(unknown);
+  return time ? format_duration(*time) : std::string(unknown_placeholder);
 }
 
 /// Returns the participant's note in quotes with a leading space, or an empty string if there is no
@@ -80,13 +80,13 @@ std::string colorize(std::string text, Color color, bool use_color) {
 
 std::string format_duration(std::chrono::nanoseconds duration) {
   using std::chrono::duration_cast;
-  const auto count = [&](auto unit) { return duration_cast<decltype(unit)>(duration).count(); };
-  const auto seconds = count(std::chrono::seconds());
+  const auto count_in = [&](auto unit) { return duration_cast<decltype(unit)>(duration).count(); };
+  const auto seconds = count_in(std::chrono::seconds());
   if (duration < std::chrono::milliseconds(1)) {
-    return fmt::format("{} us", count(std::chrono::microseconds()));
+    return fmt::format("{} us", count_in(std::chrono::microseconds()));
   }
   if (duration < std::chrono::seconds(1)) {
-    return fmt::format("{} ms", count(std::chrono::milliseconds()));
+    return fmt::format("{} ms", count_in(std::chrono::milliseconds()));
   }
   if (seconds < 10) return fmt::format("{:.1f} s", static_cast<double>(duration.count()) / 1e9);
   if (seconds < 60) return fmt::format("{} s", seconds);
@@ -111,9 +111,9 @@ std::string printable(std::string text) {
 std::string error_message(const std::exception& error) { return error_message(error.what()); }
 
 std::string error_message(std::string_view what) {
-  constexpr std::string_view name = "memcachedlock: ";
+  constexpr std::string_view message_prefix = "memcachedlock: ";
   std::string line = printable(std::string(what));
-  if (line.starts_with(name)) line.erase(0, name.size());
+  if (line.starts_with(message_prefix)) line.erase(0, message_prefix.size());
   for (const auto& [option, replacement] : library_to_cli_options) {
     for (auto pos = line.find(option); pos != std::string::npos; pos = line.find(option, pos)) {
       line.replace(pos, option.size(), replacement);
@@ -162,36 +162,36 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
 
 std::string format_details(const LockStatus& lock, bool color) {
   std::string text;
-  const auto line = [&](std::string_view name, const std::string& value) {
+  const auto add_line = [&](std::string_view name, const std::string& value) {
     text += colorize(fmt::format("{:<11}", name), Color::bold, color) + value + '\n';
   };
-  line("key", printable(lock.key));
-  line("server", lock.server);
-  if (!lock.moves_to.empty()) line("moves to", lock.moves_to);
-  line("state", lock.reserved     ? "reserved"
-                : lock.lease_left ? "held"
-                                  : "granted to a waiter that has not confirmed yet");
-  if (!lock.owner.empty()) line("owner", lock.owner);
-  for (const Participant& holder : lock.holders) line("holder", format_participant(holder));
-  if (!format_mode(lock).empty()) line("mode", format_mode(lock));
-  if (!lock.owner.empty()) line("holds", std::to_string(lock.holders.size()));
-  line("held for", format_if_known(lock.held_for));
+  add_line("key", printable(lock.key));
+  add_line("server", lock.server);
+  if (!lock.moves_to.empty()) add_line("moves to", lock.moves_to);
+  add_line("state", lock.reserved     ? "reserved"
+                    : lock.lease_left ? "held"
+                                      : "granted to a waiter that has not confirmed yet");
+  if (!lock.owner.empty()) add_line("owner", lock.owner);
+  for (const Participant& holder : lock.holders) add_line("holder", format_participant(holder));
+  if (!format_mode(lock).empty()) add_line("mode", format_mode(lock));
+  if (!lock.owner.empty()) add_line("holds", std::to_string(lock.holders.size()));
+  add_line("held for", format_if_known(lock.held_for));
   if (lock.lease_left) {
     const bool is_expired = lock.lease_left == milliseconds(0);
     const std::string remaining =
         colorize(format_if_known(lock.lease_left), is_expired ? Color::red : Color::none, color);
     const std::string total =
         lock.lease_left > lock.timeout ? "the reservation" : format_duration(lock.timeout);
-    line("lease", fmt::format("{} of {} left", remaining, total));
+    add_line("lease", fmt::format("{} of {} left", remaining, total));
   } else {
-    line("lease",
-         fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
+    add_line("lease",
+             fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
   }
-  line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
-  if (lock.usual_hold.count() != 0) line("usual hold", format_duration(lock.usual_hold));
-  if (lock.waiters.empty()) line("waiters", "none in the queue");
+  add_line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
+  if (lock.usual_hold.count() != 0) add_line("usual hold", format_duration(lock.usual_hold));
+  if (lock.waiters.empty()) add_line("waiters", "none in the queue");
   for (std::size_t pos = 0; pos < lock.waiters.size(); ++pos) {
-    line(pos == 0 ? "waiters" : "", format_participant(lock.waiters[pos]));
+    add_line(pos == 0 ? "waiters" : "", format_participant(lock.waiters[pos]));
   }
   return text;
 }
@@ -206,7 +206,8 @@ std::vector<std::string> lock_table_row(const LockStatus& lock) {
           format_if_known(lock.held_for),
           format_if_known(lock.lease_left),
           std::to_string(lock.waiters.size()),
-          lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold) : std::string(unknown)};
+          lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold)
+                                       : std::string(unknown_placeholder)};
 }
 
 void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
@@ -224,7 +225,7 @@ std::string format_waiters(const LockStatus& lock) {
         fmt::format("{}{}:{}", pos == 0 ? "" : " ", lock.waiters[pos].host, lock.waiters[pos].pid);
   }
   if (lock.waiters.size() > max_shown) text += fmt::format(" +{}", lock.waiters.size() - max_shown);
-  return text.empty() ? std::string(unknown) : text;
+  return text.empty() ? std::string(unknown_placeholder) : text;
 }
 
 std::string format_restart_guard(const Diagnosis& diagnosis) {
@@ -246,8 +247,8 @@ std::string format_restart_guard(const Diagnosis& diagnosis) {
   } else {
     return {};
   }
-  // The time of a flush is known only from the first use of the server after it, so the age is a
-  // lower bound.
+  // The diagnosis lacks the exact time of a flush. `age` counts from the first use of the server
+  // after the flush, so the flush happened at least that long ago.
   const std::string flush_time = age && age->count() > 0
                                      ? fmt::format("at least {} ago", format_duration(*age))
                                      : "since then";

@@ -46,16 +46,17 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
 std::string format_details(const LockStatus& lock, bool color);
 std::vector<std::string> lock_table_header();
 std::vector<std::string> lock_table_row(const LockStatus& lock);
-/// During a server list change, appends the lock's new home server to the last row, and adds the
-/// column heading if it is missing. Call this after all other cells of the row have been added.
+/// During a server list change, appends the server to which the lock is moving to the last row, and
+/// adds the column heading if it is missing. Call this after all other cells of the row have been
+/// added.
 void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
 /// Returns "host:pid" for the first few waiters in the queue, followed by the number of remaining
 /// ones.
 std::string format_waiters(const LockStatus& lock);
 
-/// Describes when the server was restarted or flushed, and which clients the restart guard may
-/// still block. Returns an empty string if it blocks none. Assumes that clients use the default
-/// ClientOptions::restart_window.
+/// Describes when the server was restarted or flushed, and which clients the restart guard (the
+/// wait for earlier leases to expire) may still block. Returns an empty string if it blocks none.
+/// Assumes that clients use the default ClientOptions::restart_window.
 std::string format_restart_guard(const Diagnosis& diagnosis);
 
 nlohmann::json to_json(const LockStatus& lock);

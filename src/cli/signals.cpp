@@ -17,26 +17,28 @@ namespace memcachedlock::cli {
 
 namespace {
 
-// The signals that are never blocked. SIGABRT is deliberately missing, because systemd's watchdog
-// sends it and it must be forwarded. abort() works even while SIGABRT is blocked.
+// The signals that are never blocked. SIGABRT is deliberately left out of this list, because
+// systemd's watchdog sends it and it must be forwarded. abort() works even while SIGABRT is
+// blocked.
 constexpr std::array never_blocked{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
                                    SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 
 /// Returns whether `signal` should be blocked and read from the signalfd. This excludes signals 32
 /// and 33, which the C library reserves and for which sigaction() fails.
-bool is_caught(int signal) {
+bool should_catch(int signal) {
   struct sigaction action {};
   if (std::find(never_blocked.begin(), never_blocked.end(), signal) != never_blocked.end())
     return false;
   if (sigaction(signal, nullptr, &action) != 0) return false;
-  // Signals that are ignored here, as by nohup(1), stay ignored in the command.
+  // Leave an ignored signal alone (nohup(1) ignores SIGHUP, for example), so that it stays ignored
+  // in this process and in the command.
   return action.sa_handler != SIG_IGN;
 }
 
 sigset_t saved_mask;
 void (*saved_sigpipe_handler)(int) = SIG_DFL;
 
-sigset_t set_of(std::initializer_list<int> signals) {
+sigset_t make_signal_set(std::initializer_list<int> signals) {
   sigset_t set;
   sigemptyset(&set);
   for (const int signal : signals) sigaddset(&set, signal);
@@ -46,14 +48,14 @@ sigset_t set_of(std::initializer_list<int> signals) {
 }  // namespace
 
 int catch_signals() {
-  sigset_t set = set_of({});
+  sigset_t set = make_signal_set({});
   for (int signal = 1; signal <= SIGRTMAX; ++signal) {
-    if (is_caught(signal)) sigaddset(&set, signal);
+    if (should_catch(signal)) sigaddset(&set, signal);
   }
   sigprocmask(SIG_BLOCK, &set, &saved_mask);
-  const int descriptor = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
-  if (descriptor < 0) throw std::system_error(errno, std::generic_category(), "signalfd");
-  return descriptor;
+  const int signal_fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
+  if (signal_fd < 0) throw std::system_error(errno, std::generic_category(), "signalfd");
+  return signal_fd;
 }
 
 int catch_signals_for_command() {
@@ -81,9 +83,9 @@ void block_all_signals() {
   sigprocmask(SIG_SETMASK, &all, nullptr);
 }
 
-ReceivedSignal read_signal(int descriptor) {
+ReceivedSignal read_signal(int signal_fd) {
   signalfd_siginfo info{};
-  if (read(descriptor, &info, sizeof info) != sizeof info) return {};
+  if (read(signal_fd, &info, sizeof info) != sizeof info) return {};
   const int number = static_cast<int>(info.ssi_signo);
   // The terminal sends keyboard signals and SIGWINCH to the whole foreground process group. Other
   // signals, such as SIGHUP on a hangup, go only to the session leader.
@@ -97,7 +99,7 @@ bool suspend_self() noexcept {
   // Use SIGTSTP rather than SIGSTOP, which stops a process unconditionally. The kernel discards
   // SIGTSTP in an orphaned process group, where no shell could ever continue the process.
   std::raise(SIGTSTP);
-  const sigset_t signal_set = set_of({SIGTSTP});
+  const sigset_t signal_set = make_signal_set({SIGTSTP});
   pthread_sigmask(SIG_UNBLOCK, &signal_set, nullptr);  // the process stops here
   pthread_sigmask(SIG_BLOCK, &signal_set, nullptr);
   sigset_t pending;
@@ -110,17 +112,17 @@ void exit_by_signal(int signal) {
   setrlimit(RLIMIT_CORE, &no_core);
   std::signal(signal, SIG_DFL);
   kill(getpid(), signal);
-  const sigset_t signal_set = set_of({signal});
+  const sigset_t signal_set = make_signal_set({signal});
   sigprocmask(SIG_UNBLOCK, &signal_set, nullptr);
   std::_Exit(128 + signal);
 }
 
-void allow_quick_exit(int descriptor, int exit_status, int final_signal) try {
+void allow_quick_exit(int signal_fd, int exit_status, int final_signal) try {
   std::thread([=] {
-    pollfd readable{descriptor, POLLIN, 0};
+    pollfd readable{signal_fd, POLLIN, 0};
     for (int number = 0; number == 0 || !is_fatal_signal(number);) {
       poll(&readable, 1, -1);
-      number = read_signal(descriptor).number;
+      number = read_signal(signal_fd).number;
     }
     if (final_signal != 0) exit_by_signal(final_signal);
     std::_Exit(exit_status);

@@ -9,9 +9,9 @@
 namespace memcachedlock::cli {
 
 struct ReceivedSignal {
-  int number = 0;            ///< 0 if no signal was pending
-  bool by_terminal = false;  ///< sent by the terminal to its whole foreground process group
-  pid_t sender = 0;          ///< PID of the sender, or 0 for the kernel
+  int number = 0;                 ///< 0 if no signal was pending
+  bool is_from_terminal = false;  ///< sent by the terminal to its whole foreground process group
+  pid_t sender = 0;               ///< PID of the sender, or 0 for the kernel
 };
 
 /// Blocks signals permanently and returns a signalfd from which to read them. Call this before
@@ -30,7 +30,7 @@ bool is_fatal_signal(int signal);
 void restore_signals();
 void block_all_signals();
 /// Reads the next pending signal, if any, without blocking.
-ReceivedSignal read_signal(int descriptor);
+ReceivedSignal read_signal(int signal_fd);
 
 /// Suspends this process, as Ctrl-Z does, and returns true after it has been continued. Returns
 /// false immediately if the process group is orphaned, because no shell could continue it. SIGTSTP
@@ -39,9 +39,9 @@ bool suspend_self() noexcept;
 /// Terminates this process with `signal`, so that its parent sees which signal terminated the
 /// command or interrupted the wait. Does not dump core.
 [[noreturn]] void exit_by_signal(int signal);
-/// Starts a thread that exits the process without finishing the exit handlers if a fatal signal
-/// arrives on `descriptor`. The parent still sees the intended result: termination by
-/// `final_signal`, or `exit_status` if `final_signal` is 0.
-void allow_quick_exit(int descriptor, int exit_status, int final_signal = 0);
+/// Lets the user interrupt slow atexit handlers, by starting a thread that exits the process
+/// immediately if a fatal signal arrives on `signal_fd`. The parent still sees the intended result:
+/// termination by `final_signal`, or `exit_status` if `final_signal` is 0.
+void allow_quick_exit(int signal_fd, int exit_status, int final_signal = 0);
 
 }  // namespace memcachedlock::cli

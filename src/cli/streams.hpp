@@ -11,9 +11,10 @@ struct OutputError : std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 
-/// Reopens each closed standard stream on /dev/null in the opposite direction, so that using it
-/// still fails. Otherwise a socket could get its descriptor number, and messages would be written
-/// to that socket. The replacements are close-on-exec, so the command does not inherit them.
+/// Reopens each closed standard stream on /dev/null with the wrong access mode (stdin write-only,
+/// the others read-only), so that using it still fails. If the stream stayed closed, a socket could
+/// get its descriptor number, and messages would be written to that socket. The replacements are
+/// close-on-exec, so the command does not inherit them.
 void open_standard_streams() noexcept;
 
 /// Writes to standard output without flushing. Throws OutputError.

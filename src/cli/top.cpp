@@ -38,13 +38,13 @@ using Clock = std::chrono::steady_clock;
 class Screen {
  public:
   Screen() = default;
-  ~Screen() { leave(); }
+  ~Screen() { leave_full_screen(); }
   Screen(const Screen&) = delete;
   Screen& operator=(const Screen&) = delete;
 
   /// Restores the terminal for the shell and suspends this process, as Ctrl-Z does.
-  void stop() {
-    leave();
+  void suspend() {
+    leave_full_screen();
     suspend_self();
   }
 
@@ -59,7 +59,7 @@ class Screen {
   /// Shows as much of the text as fits on the screen.
   void show(const std::string& text) {
     if (!is_foreground()) return;
-    if (!saved_settings_) enter();
+    if (!saved_settings_) enter_full_screen();
     winsize size{};
     const bool has_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
     const std::size_t rows = has_size ? size.ws_row : 24;
@@ -75,16 +75,16 @@ class Screen {
   }
 
  private:
-  void enter() {
-    termios now{};
-    tcgetattr(STDIN_FILENO, &now);
-    saved_settings_ = now;
-    now.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
-    tcsetattr(STDIN_FILENO, TCSANOW, &now);
+  void enter_full_screen() {
+    termios settings{};
+    tcgetattr(STDIN_FILENO, &settings);
+    saved_settings_ = settings;
+    settings.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
+    tcsetattr(STDIN_FILENO, TCSANOW, &settings);
     print_and_flush("\x1b[?1049h\x1b[?25l");
   }
 
-  void leave() noexcept {
+  void leave_full_screen() noexcept {
     if (!saved_settings_ || !is_foreground()) return;
     tcsetattr(STDIN_FILENO, TCSANOW, &*saved_settings_);
     saved_settings_.reset();
@@ -115,8 +115,8 @@ class Screen {
     return result;
   }
 
-  std::optional<termios>
-      saved_settings_;  // terminal settings to restore; empty while nothing is shown
+  // The terminal settings to restore. Empty while the full-screen view is not shown.
+  std::optional<termios> saved_settings_;
 };
 
 // The timeout for listing the locks of one server. It is short because key presses and signals are
@@ -143,26 +143,28 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
   return sample;
 }
 
-class Observation {
+class LockMonitor {
  public:
-  explicit Observation(const CommonOptions& common)
+  explicit LockMonitor(const CommonOptions& common)
       : client_(common.connect()), scope_(client_, common.scope) {}
 
   void update() {
     const auto now = Clock::now();
     const auto query = [&](const ServerAddress& server) { return sample_of(client_, server); };
     for (auto& response : query_each_server(client_, milliseconds::max(), query)) {
-      ServerSample fresh = response.get();
-      std::erase_if(fresh.locks, [&](const LockStatus& lock) { return !scope_.has(lock); });
-      ServerSample& sample = samples_[fresh.name];
-      if (sample.traffic && fresh.traffic && !has_restarted(*sample.traffic, *fresh.traffic)) {
-        fresh.rates = rates(*sample.traffic, *fresh.traffic, now - updated_at_);
+      ServerSample new_sample = response.get();
+      std::erase_if(new_sample.locks,
+                    [&](const LockStatus& lock) { return !scope_.contains(lock); });
+      ServerSample& sample = samples_[new_sample.name];
+      if (sample.traffic && new_sample.traffic &&
+          !were_counters_reset(*sample.traffic, *new_sample.traffic)) {
+        new_sample.rates = rates(*sample.traffic, *new_sample.traffic, now - updated_at_);
       }
-      sample = std::move(fresh);
+      sample = std::move(new_sample);
       record_history(sample, now);
     }
     updated_at_ = now;
-    ++updates_;
+    ++update_count_;
   }
 
   /// Returns the exit status, which is `unavailable` if the last query failed on every server.
@@ -198,9 +200,10 @@ class Observation {
       rows.back().push_back(fmt::format("{:.0f} %", 100 * utilization(*lock)));
       const auto rate = acquisition_rate(*lock);
       rows.back().push_back(rate ? fmt::format("~{:.1f}/s", *rate) : "-");
-      const auto time = hand_over(*lock);
-      rows.back().push_back(
-          time ? fmt::format("{}{}", time->is_bound ? "<" : "", format_duration(time->time)) : "-");
+      const auto latency = handover_latency(*lock);
+      rows.back().push_back(latency ? fmt::format("{}{}", latency->is_upper_bound ? "<" : "",
+                                                  format_duration(latency->time))
+                                    : "-");
       rows.back().push_back(format_waiters(*lock));
       add_move_column(rows, *lock);
     }
@@ -220,17 +223,17 @@ class Observation {
       result["locks"].back()["busy"] = utilization(*lock);
       const auto rate = acquisition_rate(*lock);
       result["locks"].back()["taken_per_s"] = rate ? nlohmann::json(*rate) : nullptr;
-      const auto time = hand_over(*lock);
-      const bool is_known = time && !time->is_bound;
+      const auto latency = handover_latency(*lock);
+      const bool is_known = latency && !latency->is_upper_bound;
       result["locks"].back()["hand_over_us"] =
-          is_known ? nlohmann::json(time->time.count()) : nullptr;
+          is_known ? nlohmann::json(latency->time.count()) : nullptr;
     }
     return result;
   }
 
  private:
   /// Returns whether the server's counters were reset, for example by a restart.
-  static bool has_restarted(const Traffic& before, const Traffic& now) {
+  static bool were_counters_reset(const Traffic& before, const Traffic& now) {
     return now.uptime < before.uptime || now.reads < before.reads || now.writes < before.writes ||
            now.swaps < before.swaps || now.refused_swaps < before.refused_swaps ||
            now.evictions < before.evictions;
@@ -251,19 +254,19 @@ class Observation {
 
   void record_history(const ServerSample& sample, Clock::time_point now) {
     for (const LockStatus& lock : sample.locks) {
-      auto [found, fresh] = histories_.try_emplace(lock.item);
+      auto [found, is_new_lock] = histories_.try_emplace(lock.item);
       LockHistory& history = found->second;
-      if (fresh) history.first_update = updates_;
-      ++history.updates_held;
+      if (is_new_lock) history.first_update = update_count_;
+      ++history.updates_seen_held;
       // Release counts are comparable only while the lock has waiters. Without waiters, the record
       // may have been deleted between two updates, which resets its release count.
-      const bool is_continuous = history.last_update == updates_ - 1 && history.has_waiters &&
+      const bool is_continuous = history.last_update == update_count_ - 1 && history.has_waiters &&
                                  !lock.waiters.empty() && lock.releases >= history.releases;
       if (!is_continuous) {
-        history.counted_since = now;
+        history.measurement_start = now;
         history.baseline_releases = lock.releases;
       }
-      history.last_update = updates_;
+      history.last_update = update_count_;
       history.has_waiters = !lock.waiters.empty();
       history.was_contended = history.was_contended || history.has_waiters;
       history.releases = lock.releases;
@@ -274,8 +277,8 @@ class Observation {
   /// first saw it.
   [[nodiscard]] double utilization(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    return static_cast<double>(history.updates_held) /
-           static_cast<double>(updates_ - history.first_update);
+    return static_cast<double>(history.updates_seen_held) /
+           static_cast<double>(update_count_ - history.first_update);
   }
 
   /// Returns the number of acquisitions per second. If no releases have been counted, estimates the
@@ -290,22 +293,23 @@ class Observation {
 
   /// The handover latency, which is how long a contended lock stays free between two holders. It is
   /// computed as the mean interval between releases minus the typical hold time, because timestamps
-  /// from different hosts are subject to clock skew. If `is_bound` is true, `time` is only an upper
-  /// bound.
-  struct HandOver {
+  /// from different hosts are subject to clock skew. If `is_upper_bound` is true, `time` is only an
+  /// upper bound.
+  struct HandoverLatency {
     std::chrono::microseconds time;
-    bool is_bound;
+    bool is_upper_bound;
   };
-  [[nodiscard]] std::optional<HandOver> hand_over(const LockStatus& lock) const {
+  [[nodiscard]] std::optional<HandoverLatency> handover_latency(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
     if (history.counted_releases() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
-    const auto mean =
+    const auto mean_release_interval =
         std::chrono::duration_cast<std::chrono::microseconds>(release_interval(history));
-    const auto time = mean - lock.usual_hold;
-    // An update may come just before a release or just after it, so the count may be off by one.
-    const auto error = mean / history.counted_releases();
-    if (time < error) return HandOver{.time = 2 * error, .is_bound = true};
-    return HandOver{.time = time, .is_bound = false};
+    const auto time = mean_release_interval - lock.usual_hold;
+    // The release count may be off by one, depending on whether an update sampled it just before or
+    // just after a release. That limits the precision of the mean.
+    const auto uncertainty = mean_release_interval / history.counted_releases();
+    if (time < uncertainty) return HandoverLatency{.time = 2 * uncertainty, .is_upper_bound = true};
+    return HandoverLatency{.time = time, .is_upper_bound = false};
   }
 
   /// Returns all locks, those with the longest queue first.
@@ -323,14 +327,14 @@ class Observation {
   /// The history of one lock across updates.
   struct LockHistory {
     int first_update = 0;
-    int updates_held = 0;
+    int updates_seen_held = 0;
     int last_update = 0;
     bool has_waiters = false;
     bool was_contended = false;
     std::uint64_t releases = 0;
     /// The time and the release count at the start of the current measurement. The lock has had
     /// waiters at every update since then.
-    Clock::time_point counted_since;
+    Clock::time_point measurement_start;
     std::uint64_t baseline_releases = 0;
     [[nodiscard]] std::int64_t counted_releases() const {
       return static_cast<std::int64_t>(releases - baseline_releases);
@@ -338,35 +342,37 @@ class Observation {
   };
   /// Returns the mean time from one release to the next.
   [[nodiscard]] std::chrono::duration<double> release_interval(const LockHistory& history) const {
-    return (updated_at_ - history.counted_since) / static_cast<double>(history.counted_releases());
+    return (updated_at_ - history.measurement_start) /
+           static_cast<double>(history.counted_releases());
   }
   const MemcachedClient client_;
   const Scope scope_;
   std::map<std::string, ServerSample> samples_;
   std::map<std::string, LockHistory> histories_;
   Clock::time_point updated_at_{};
-  int updates_ = 0;
+  int update_count_ = 0;
 };
 
 /// Waits until the next update is due and returns nullopt. Returns early with the signal number if
 /// a signal should terminate or suspend the tool, or with 0 if the user presses q or the terminal
 /// hangs up. Checks for signals and key presses at least once, even if `interval` is 0.
-std::optional<int> wait_for_next_update(int signals, milliseconds interval, bool reads_keys) {
-  const auto end = Clock::now() + interval;
+std::optional<int> wait_for_next_update(int signal_fd, milliseconds interval, bool reads_keyboard) {
+  const auto next_update_at = Clock::now() + interval;
   for (;;) {
-    const auto remaining = std::clamp(std::chrono::ceil<milliseconds>(end - Clock::now()),
-                                      milliseconds(0), milliseconds(1'000'000));
+    const auto remaining =
+        std::clamp(std::chrono::ceil<milliseconds>(next_update_at - Clock::now()), milliseconds(0),
+                   milliseconds(1'000'000));
     std::array<pollfd, 2> poll_fds{
-        {{signals, POLLIN, 0}, {reads_keys ? STDIN_FILENO : -1, POLLIN, 0}}};
+        {{signal_fd, POLLIN, 0}, {reads_keyboard ? STDIN_FILENO : -1, POLLIN, 0}}};
     poll(poll_fds.data(), poll_fds.size(), static_cast<int>(remaining.count()));
-    const int signal = read_signal(signals).number;
+    const int signal = read_signal(signal_fd).number;
     if (signal == SIGWINCH || signal == SIGCONT) return std::nullopt;
     if (signal == SIGTSTP || is_fatal_signal(signal)) return signal;
     char key = 0;
     if ((poll_fds[1].revents & POLLIN) != 0 && read(STDIN_FILENO, &key, 1) == 1 && key == 'q')
       return 0;
     if ((poll_fds[1].revents & POLLHUP) != 0) return 0;
-    if (Clock::now() >= end) return std::nullopt;
+    if (Clock::now() >= next_update_at) return std::nullopt;
   }
 }
 
@@ -374,31 +380,32 @@ std::optional<int> wait_for_next_update(int signals, milliseconds interval, bool
 
 int top(const CommonOptions& common, const TopOptions& options) {
   // Catch fatal signals too, so that the terminal can be restored before the tool exits.
-  const int signals = catch_signals();
-  Observation observation(common);
-  const bool live = !common.json && isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
+  const int signal_fd = catch_signals();
+  LockMonitor monitor(common);
+  const bool is_full_screen =
+      !common.json && isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
   std::optional<Screen> screen;
-  if (live) screen.emplace();
+  if (is_full_screen) screen.emplace();
   for (int update_count = 1;; ++update_count) {
-    observation.update();
-    if (live) {
-      screen->show(observation.text(common.color));
+    monitor.update();
+    if (is_full_screen) {
+      screen->show(monitor.text(common.color));
     } else {
-      print_and_flush((common.json ? cli::format_json(observation.json(), JsonLayout::one_line)
-                                   : observation.text(common.color)) +
+      print_and_flush((common.json ? cli::format_json(monitor.json(), JsonLayout::one_line)
+                                   : monitor.text(common.color)) +
                       '\n');
     }
-    if (update_count == options.count) return observation.status();
-    const auto end =
-        wait_for_next_update(signals, options.interval, live && Screen::is_foreground());
-    if (end == SIGTSTP) {
+    if (update_count == options.count) return monitor.status();
+    const auto stop_signal = wait_for_next_update(signal_fd, options.interval,
+                                                  is_full_screen && Screen::is_foreground());
+    if (stop_signal == SIGTSTP) {
       if (screen) {
-        screen->stop();
+        screen->suspend();
       } else {
         suspend_self();
       }
-    } else if (end) {
-      return *end == 0 ? status::success : 128 + *end;
+    } else if (stop_signal) {
+      return *stop_signal == 0 ? status::success : 128 + *stop_signal;
     }
   }
 }

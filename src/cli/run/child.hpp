@@ -19,8 +19,9 @@ namespace memcachedlock::cli {
 /// job control work as they do with flock(1). Without a terminal (cron, systemd), the child leads
 /// its own process group, so that signals reach all processes that it starts.
 ///
-/// This process becomes a subreaper and adopts the command's orphans. All of the command's
-/// processes therefore remain its descendants, and can be found in any process group or session.
+/// This process becomes a subreaper, so the kernel makes it the parent of the command's orphaned
+/// processes. All of the command's processes therefore remain its descendants, and can be found in
+/// any process group or session.
 ///
 /// A second child, the guard process, kills the command's processes if this process is killed.
 /// PR_SET_PDEATHSIG alone is not enough, because the kernel clears it for setuid programs such as
@@ -29,15 +30,17 @@ class Child {
  public:
   /// Records where main()'s arguments are in memory, so that change_process_name() can overwrite
   /// them.
-  static void note_arguments(int count, char** arguments);
+  static void remember_argv_memory(int count, char** arguments);
   /// Changes the name and the command line of the calling helper process, so that it survives when
   /// a tool such as pkill(1) kills `run` by name or by command line.
   static void change_process_name();
 
-  /// Starts the command. `signals` is the descriptor from catch_signals(), and any signals pending
-  /// on it are forwarded to the command. If this process is killed, the guard process calls
-  /// `after_kill` once all of the command's processes have exited. Throws std::system_error.
-  Child(std::vector<std::string> command, int signals, const std::function<void()>& after_kill);
+  /// Starts the command. `signal_fd` is the descriptor from catch_signals(), and any signals
+  /// pending on it are forwarded to the command. If this process is killed, the guard process calls
+  /// `cleanup_after_kill` once all of the command's processes have exited. Throws
+  /// std::system_error.
+  Child(std::vector<std::string> command, int signal_fd,
+        const std::function<void()>& cleanup_after_kill);
   ~Child();
   Child(const Child&) = delete;
   Child& operator=(const Child&) = delete;
@@ -58,24 +61,24 @@ class Child {
   [[nodiscard]] bool terminate_remaining();
   /// Call this after the command has exited. Returns one of its remaining processes as an argument
   /// for kill(), which is negative for a process group, or 0 if none remains.
-  [[nodiscard]] pid_t find_survivor();
+  [[nodiscard]] pid_t find_remaining_process();
   /// Returns whether the command has exited. Call this after SIGCHLD. If job control has stopped
   /// the command, this process suspends itself too, and continues the command when it resumes.
-  bool has_ended();
+  bool has_exited();
   /// The status that waitpid() has reported.
-  [[nodiscard]] int status() const noexcept { return status_; }
+  [[nodiscard]] int status() const noexcept { return wait_status_; }
 
  private:
   /// Describes a forwarded signal and which processes received it.
   struct ForwardedSignal {
     int signal = 0;
-    pid_t group = 0;      // the process group that has received it, if any
-    bool to_all = false;  // all processes of the command have received it
+    pid_t group = 0;               // the process group that has received it, if any
+    bool was_sent_to_all = false;  // all processes of the command have received it
   };
 
   [[nodiscard]] ForwardedSignal forward_to_command(ReceivedSignal signal, KillMode mode) const;
   /// Forwards a signal to the processes that remain after the command has exited.
-  [[nodiscard]] ForwardedSignal forward_to_remaining(ReceivedSignal signal) const;
+  [[nodiscard]] ForwardedSignal forward_to_remaining_processes(ReceivedSignal signal) const;
   /// Returns the ID of the process group that the command leads or led, or 0 if there is none. Some
   /// commands, such as timeout(1), create their own group.
   [[nodiscard]] pid_t group() const;
@@ -84,32 +87,34 @@ class Child {
   [[nodiscard]] pid_t kill_target() const;
   /// Returns the command and its descendants.
   [[nodiscard]] std::vector<Process> processes() const;
-  /// Sends a signal once to each process of the command, except those of the group `spared`.
-  void send_to_all(int signal, pid_t spared = 0) const;
-  void start_guard(const std::function<void()>& after_kill);
-  [[noreturn]] void guard(int parent_pipe, const std::string& holder,
-                          const std::function<void()>& after_kill);
-  void reap_others();
+  /// Sends a signal once to each process of the command, except the members of the process group
+  /// `excluded_group`.
+  void send_to_all(int signal, pid_t excluded_group = 0) const;
+  void start_guard(const std::function<void()>& cleanup_after_kill);
+  [[noreturn]] void run_guard_process(int parent_pipe, const std::string& holder_id,
+                                      const std::function<void()>& cleanup_after_kill);
+  void reap_other_children();
   void record_exit();
 
   pid_t pid_ = -1;
-  bool own_group_ = false;
-  bool has_ended_ = false;
+  bool has_own_group_ = false;
+  bool has_exited_ = false;
   // The command is stopped waiting for the terminal, and this process could not suspend itself.
-  bool wants_terminal_ = false;
+  bool is_stopped_for_terminal_ = false;
   int exec_error_pipe_ = -1;  // read end of the pipe that reports the errno of exec()
   int exec_error_ = 0;
-  int status_ = 0;
-  pid_t guard_ = -1;
+  int wait_status_ = 0;
+  pid_t guard_pid_ = -1;
   int guard_pipe_ = -1;
   // This process already had children before it started the command, for example from a shell's
   // process substitution such as >(tee).
-  bool had_children_ = false;
-  ForwardedSignal last_forwarded_;
+  bool had_earlier_children_ = false;
+  ForwardedSignal last_fatal_signal_;
   // This process has received a termination request, such as SIGTERM.
   bool has_termination_request_ = false;
-  // Daemons (orphans in their own sessions) currently do not count as the command's processes.
-  bool spares_daemons_ = false;
+  // While this is set, daemons that the command started (orphans in their own sessions) are neither
+  // signaled nor waited for.
+  bool excludes_daemons_ = false;
 };
 
 }  // namespace memcachedlock::cli

@@ -10,16 +10,17 @@
 
 namespace memcachedlock::cli {
 
-/// Returns an identifier for this process, which is the leading digits of its acquisition IDs. The
-/// remaining digits are not disclosed. The host name and PID would not be unique, because two
-/// containers can share both.
-std::string holder_name();
+/// Returns an identifier for this process, which is the start of the random prefix that all of its
+/// acquisition IDs share. The rest of the prefix is not passed to the command. The host name and
+/// PID would not be unique, because two containers can share both.
+std::string own_holder_id();
 
 /// Sets the environment variables for the command. `tokens` contains the fencing tokens, separated
-/// by spaces. `holder` is the holder_name() of the process that holds the lock, and is appended to
-/// the names of the enclosing runs. MEMCACHEDLOCK_TOKEN is not set for a majority lock, whose
-/// tokens are meaningful only as a set.
-void export_lock(const std::string& tokens, const std::string& holder, bool is_majority);
+/// by spaces. `holder_id` is the own_holder_id() of the process that holds the lock, and is
+/// appended to MEMCACHEDLOCK_HOLDERS, which lists the identifiers of the enclosing runs.
+/// MEMCACHEDLOCK_TOKEN is not set for a majority lock, whose tokens are meaningful only as a set.
+void export_lock_to_environment(const std::string& tokens, const std::string& holder_id,
+                                bool is_majority);
 
 /// Returns whether this process was started under an enclosing `run`.
 bool is_nested();
@@ -30,7 +31,7 @@ bool is_nested();
 pid_t find_blocking_outer_run(const LockStatus& lock);
 
 /// Returns whether the environment of a process shows that it was started under the lock of
-/// `holder`, which is a holder_name().
-bool runs_under(pid_t process, const std::string& holder);
+/// `holder_id`, which is a own_holder_id().
+bool was_started_under_holder(pid_t process, const std::string& holder_id);
 
 }  // namespace memcachedlock::cli

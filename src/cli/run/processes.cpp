@@ -35,7 +35,7 @@ std::vector<Process> all_processes() {
   return all;
 }
 
-void skip(std::istream& fields, int count) {
+void skip_fields(std::istream& fields, int count) {
   for (std::string field; count > 0; --count) fields >> field;
 }
 
@@ -56,16 +56,16 @@ std::optional<Process> find_process(pid_t id) {
   int threads = 0;
   fields >> state >> process.parent >> process.group >> process.session;
   constexpr int fields_before_threads = 13;
-  skip(fields, fields_before_threads);
+  skip_fields(fields, fields_before_threads);
   fields >> threads;
-  constexpr int fields_before_ignored = 12;
-  skip(fields, fields_before_ignored);
-  unsigned long ignored = 0;  // bit mask of the ignored signals
-  fields >> ignored;
-  process.ignores_interrupt = (ignored & (1UL << (SIGINT - 1))) != 0;
+  constexpr int fields_before_ignored_signals = 12;
+  skip_fields(fields, fields_before_ignored_signals);
+  unsigned long ignored_signals = 0;  // bit mask of the ignored signals
+  fields >> ignored_signals;
+  process.ignores_sigint = (ignored_signals & (1UL << (SIGINT - 1))) != 0;
   process.is_stopped = state == 'T';
   // A process also shows as a zombie if its main thread has exited while other threads still run.
-  process.has_ended = (state == 'Z' || state == 'X') && threads <= 1;
+  process.has_exited = (state == 'Z' || state == 'X') && threads <= 1;
   return process;
 }
 
@@ -77,16 +77,17 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
                                [&](const Process& other) { return other.parent == next->id; });
   }
   all.erase(found_end, all.end());
-  std::erase_if(all, [](const Process& process) { return process.has_ended; });
+  std::erase_if(all, [](const Process& process) { return process.has_exited; });
   return all;
 }
 
 bool has_living_members(pid_t group) {
   if (kill(-group, 0) != 0 && errno == ESRCH) return false;
-  // If PID 1 is not visible, /proc hides other users' processes, and the group may contain some.
+  // If PID 1 is not visible, /proc hides other users' processes. The group may contain such a
+  // process, so assume that it is alive.
   if (!proc_matches_pid_namespace() || !find_process(1)) return true;
   return std::ranges::any_of(all_processes(), [&](const Process& process) {
-    return process.group == group && !process.has_ended;
+    return process.group == group && !process.has_exited;
   });
 }
 

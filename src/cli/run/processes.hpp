@@ -17,11 +17,11 @@ struct Process {
   pid_t group = 0;
   pid_t session = 0;
   std::string name;
-  bool ignores_interrupt = false;  ///< ignores SIGINT, as a script's background jobs do
-  bool is_stopped = false;         ///< stopped by Ctrl-Z or SIGSTOP
+  bool ignores_sigint = false;  ///< ignores SIGINT, as a script's background jobs do
+  bool is_stopped = false;      ///< stopped by Ctrl-Z or SIGSTOP
   /// The process is a zombie. It stays in /proc until its parent reaps it, which PID 1 of a
   /// container may never do.
-  bool has_ended = false;
+  bool has_exited = false;
 };
 
 /// Returns nullopt if the process does not exist or is not visible in /proc.

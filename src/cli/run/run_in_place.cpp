@@ -32,35 +32,35 @@ namespace memcachedlock::cli {
 
 namespace {
 
-/// The connection between the process that becomes the command and the keeper, which holds the lock
-/// for it. The socket preserves message boundaries, and the messages are:
+/// The connection between the process that becomes the command and the keeper, a helper process
+/// that holds the lock for it. The socket preserves message boundaries, and the messages are:
 ///   held NAME TOKENS  from the keeper: it holds the lock
 ///   exit STATUS       from the keeper: it does not hold the lock, and the process is to exit
 ///   not begun         to the keeper: the command could not be executed
-struct Channel {
-  int command = -1;
-  int keeper = -1;
+struct KeeperChannel {
+  int command_fd = -1;
+  int keeper_fd = -1;
 
-  Channel() {
+  KeeperChannel() {
     std::array<int, 2> ends{};
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) {
       throw std::system_error(errno, std::generic_category(), "socketpair");
     }
-    command = ends[0];
-    keeper = ends[1];
+    command_fd = ends[0];
+    keeper_fd = ends[1];
   }
 };
 
-void send_message(int end, const std::string& text) {
-  (void)!::send(end, text.data(), text.size(), MSG_NOSIGNAL);
+void send_message(int socket_fd, const std::string& text) {
+  (void)!::send(socket_fd, text.data(), text.size(), MSG_NOSIGNAL);
 }
 
 /// Blocks until a message arrives. Returns an empty string if the peer has closed the socket.
-std::string receive_message(int end) {
+std::string receive_message(int socket_fd) {
   std::string text(std::size_t{128} * 1'024, '\0');  // room for the tokens of 1000 keys
   ssize_t size = 0;
   do {
-    size = recv(end, text.data(), text.size(), 0);
+    size = recv(socket_fd, text.data(), text.size(), 0);
   } while (size < 0 && errno == EINTR);
   text.resize(static_cast<std::size_t>(std::max<ssize_t>(size, 0)));
   return text;
@@ -69,44 +69,47 @@ std::string receive_message(int end) {
 constexpr std::string_view held_prefix = "held ";
 constexpr std::string_view exit_prefix = "exit ";
 
-bool is_stopped(pid_t process) { return find_process(process).value_or(Process{}).is_stopped; }
+bool is_stopped(pid_t command_pid) {
+  return find_process(command_pid).value_or(Process{}).is_stopped;
+}
 
-/// Acquires the lock on behalf of `process`. If that process turns out to be stopped, releases the
-/// lock so that it does not block others, and retries once the process has been continued.
-LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& sources) {
+/// Acquires the lock on behalf of `command_pid`. If that process turns out to be stopped, releases
+/// the lock so that it does not block others, and retries once the process has been continued.
+LockOutcome acquire_for(pid_t command_pid, RunLock& lock, const EventSources& sources) {
   int signal = 0;
   for (;;) {
     const LockOutcome outcome = acquire(lock, sources, signal);
-    if (outcome != LockOutcome::acquired || !is_stopped(process)) return outcome;
-    lock.set.waive_at_least();
-    lock.set.unlock();
+    if (outcome != LockOutcome::acquired || !is_stopped(command_pid)) return outcome;
+    lock.lock_set.waive_at_least();
+    lock.lock_set.unlock();
     constexpr std::chrono::milliseconds poll_interval{50};
-    while (is_stopped(process)) std::this_thread::sleep_for(poll_interval);
+    while (is_stopped(command_pid)) std::this_thread::sleep_for(poll_interval);
   }
 }
 
-/// Holds the lock on behalf of `process` until its command has exited. If the lock is not acquired,
-/// returns the status with which `process` should exit.
-int hold_lock_for(pid_t process, const EventSources& sources, int channel,
+/// Holds the lock on behalf of `command_pid` until its command has exited. If the lock is not
+/// acquired, returns the status with which `command_pid` should exit.
+int hold_lock_for(pid_t command_pid, const EventSources& sources, int channel,
                   const CommonOptions& common, const RunOptions& options) {
   RunLock lock(common, options);
-  const LockOutcome outcome = acquire_for(process, lock, sources);
+  const LockOutcome outcome = acquire_for(command_pid, lock, sources);
   if (outcome == LockOutcome::interrupted) return status::success;
   if (outcome == LockOutcome::timed_out) return options.conflict_status;
-  send_message(channel, fmt::format("{}{} {}", held_prefix, holder_name(), lock.tokens()));
-  const Command command{[&](int number) {
-                          send(sources.process, number);
-                          send(sources.process, SIGCONT);  // the process may be stopped
-                        },
-                        // `inspect` names the keeper as the holder, so a signal that somebody sends
-                        // to the keeper is meant for the command.
-                        [&](ReceivedSignal received) { forward_signal(received, sources.process); },
-                        [&] { return has_ended(sources.process); }, [] { return false; },
-                        [] { return pid_t{0}; }};
+  send_message(channel, fmt::format("{}{} {}", held_prefix, own_holder_id(), lock.tokens()));
+  const Command command{
+      [&](int signal) {
+        send_signal(sources.command_pidfd, signal);
+        send_signal(sources.command_pidfd, SIGCONT);  // the process may be stopped
+      },
+      // `inspect` shows the PID of this helper process as the holder, so a signal
+      // that somebody sends to the keeper is meant for the command.
+      [&](ReceivedSignal received) { forward_signal(received, sources.command_pidfd); },
+      [&] { return has_exited(sources.command_pidfd); }, [] { return false; },
+      [] { return pid_t{0}; }};
   const bool lost = supervise(command, lock, sources);
   if (!receive_message(channel).empty()) lock.waive_at_least();
   (void)lock.release(lost);
-  if (lock.reserves) allow_quick_exit(sources.signals, status::success);
+  if (lock.reserves_beyond_lease) allow_quick_exit(sources.signal_fd, status::success);
   return status::success;
 }
 
@@ -123,41 +126,43 @@ int descriptor_limit() {
   return limit;
 }
 
-/// Closes all inherited descriptors except the standard streams and `kept`. Otherwise they would
-/// stay open as long as the keeper runs. musl, glibc before 2.34 and Linux before 5.9 have no
-/// close_range().
-void close_all_but(std::array<int, 2> kept) {
+/// Closes all inherited descriptors except the standard streams and `kept_fds`. Otherwise they
+/// would stay open as long as the helper process that holds the lock runs. close_range() is not
+/// used, because musl, glibc before 2.34 and Linux before 5.9 lack it.
+void close_all_but(std::array<int, 2> kept_fds) {
   for (int descriptor = descriptor_limit() - 1; descriptor > STDERR_FILENO; --descriptor) {
-    if (descriptor != kept[0] && descriptor != kept[1]) close(descriptor);
+    if (descriptor != kept_fds[0] && descriptor != kept_fds[1]) close(descriptor);
   }
 }
 
-/// Starts the keeper process with a double fork, so that it does not become a child of the command.
-void start_keeper(const Channel& channel, const CommonOptions& common, const RunOptions& options) {
-  const pid_t process = getpid();
-  const int self = open_own_pidfd();
-  const pid_t intermediate = fork();
-  if (intermediate < 0) throw std::system_error(errno, std::generic_category(), "fork");
-  if (intermediate == 0) {
+/// Starts the keeper, the helper process that holds the lock. Uses a double fork, so that it does
+/// not become a child of the command.
+void start_keeper(const KeeperChannel& channel, const CommonOptions& common,
+                  const RunOptions& options) {
+  const pid_t command_pid = getpid();
+  const int command_pidfd = open_own_pidfd();
+  const pid_t intermediate_pid = fork();
+  if (intermediate_pid < 0) throw std::system_error(errno, std::generic_category(), "fork");
+  if (intermediate_pid == 0) {
     // Start a new session, because Ctrl-C and other terminal signals are meant only for the
     // command.
     setsid();
     if (fork() != 0) _exit(0);
-    const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
-    dup2(null, STDIN_FILENO);
-    dup2(null, STDOUT_FILENO);
-    close_all_but({self, channel.keeper});
+    const int null_fd = open("/dev/null", O_RDWR | O_CLOEXEC);
+    dup2(null_fd, STDIN_FILENO);
+    dup2(null_fd, STDOUT_FILENO);
+    close_all_but({command_pidfd, channel.keeper_fd});
     Child::change_process_name();
     const int result = report_errors([&] {
-      return hold_lock_for(process, {catch_signals_for_command(), self}, channel.keeper, common,
-                           options);
+      return hold_lock_for(command_pid, {catch_signals_for_command(), command_pidfd},
+                           channel.keeper_fd, common, options);
     });
-    send_message(channel.keeper, fmt::format("{}{}", exit_prefix, result));
+    send_message(channel.keeper_fd, fmt::format("{}{}", exit_prefix, result));
     // Unlike _exit(), exit() lets background threads finish removing entries from memcached.
     std::exit(0);
   }
-  close(channel.keeper);
-  while (waitpid(intermediate, nullptr, 0) < 0 && errno == EINTR) {
+  close(channel.keeper_fd);
+  while (waitpid(intermediate_pid, nullptr, 0) < 0 && errno == EINTR) {
   }
 }
 
@@ -172,24 +177,25 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
         "subreaper), because the command would become the parent of the helper process that holds "
         "the lock; omit --no-fork");
   }
-  const Channel channel;
+  const KeeperChannel channel;
   start_keeper(channel, common, options);
-  const std::string message = receive_message(channel.command);
+  const std::string message = receive_message(channel.command_fd);
   if (message.starts_with(exit_prefix)) return std::stoi(message.substr(exit_prefix.size()));
   if (!message.starts_with(held_prefix)) {
     return report_failure(status::system,
                           "the helper process that holds the lock exited unexpectedly");
   }
   const auto space = message.find(' ', held_prefix.size());
-  export_lock(message.substr(space + 1),
-              message.substr(held_prefix.size(), space - held_prefix.size()), options.majority);
+  export_lock_to_environment(message.substr(space + 1),
+                             message.substr(held_prefix.size(), space - held_prefix.size()),
+                             options.majority);
   std::vector<char*> arguments;
   std::vector<std::string> words = options.command;
   for (std::string& word : words) arguments.push_back(word.data());
   arguments.push_back(nullptr);
   execvp(arguments.front(), arguments.data());
   const int exec_error = errno;
-  send_message(channel.command, "not begun");
+  send_message(channel.command_fd, "not begun");
   return report_exec_failure(options, exec_error);
 }
 

@@ -21,7 +21,7 @@ struct RunLock {
   /// Whether a message is about at least one of the keys, or about all of them.
   enum class KeySelection { any_key, all_keys };
   /// Returns a description of the lock for use in messages.
-  [[nodiscard]] std::string name(KeySelection about = KeySelection::any_key) const;
+  [[nodiscard]] std::string name(KeySelection selection = KeySelection::any_key) const;
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
   /// majority lock has one for each of its servers.
   [[nodiscard]] std::string tokens() const;
@@ -32,15 +32,15 @@ struct RunLock {
   bool release(bool was_lost);
   /// Releases the keys that a killed process still holds. `id_prefix` is the common prefix of that
   /// process's acquisition IDs.
-  void release_keys_of_killed(const std::string& id_prefix) const;
+  void release_keys_of_killed_process(const std::string& id_prefix) const;
 
   const RunOptions& options;
   const std::string scope;
   const MemcachedClient client;
-  LockSet set;
+  LockSet lock_set;
   /// Whether --at-least keeps the keys locked for longer than the lease. If so, the library's exit
   /// handler may have to wait for memcached in order to store the reservation.
-  bool reserves = options.at_least > options.lease_length();
+  bool reserves_beyond_lease = options.at_least > options.lease_length();
 };
 
 enum class LockOutcome { acquired, timed_out, interrupted };

@@ -35,24 +35,27 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
 }
 
 void forward_signals(const Command& command, const EventSources& sources) {
-  for (ReceivedSignal received = read_signal(sources.signals); received.number != 0;
-       received = read_signal(sources.signals)) {
+  for (ReceivedSignal received = read_signal(sources.signal_fd); received.number != 0;
+       received = read_signal(sources.signal_fd)) {
     if (received.number != SIGCHLD) command.forward(received);
   }
 }
 
-/// Watches the lock and terminates the command if the lock is lost.
+/// Applies --on-lost when the library reports that the lock is lost, which by default terminates
+/// the command.
 class LossHandler {
  public:
   LossHandler(const Command& command, const RunLock& lock)
-      : command_(command), lock_(lock), on_loss_(lock.set.lost(), [this] { wake_fd_.notify(); }) {}
+      : command_(command),
+        lock_(lock),
+        on_loss_(lock.lock_set.lost(), [this] { wake_fd_.notify(); }) {}
 
   [[nodiscard]] bool is_lost() const { return is_lost_; }
   /// Returns whether the command's processes have been sent a signal because of the loss.
   [[nodiscard]] bool is_terminating() const {
     return is_lost_ && lock_.options.on_lost != OnLost::ignore;
   }
-  [[nodiscard]] bool has_killed() const { return is_terminating() && !kill_at_; }
+  [[nodiscard]] bool has_sent_sigkill() const { return is_terminating() && !kill_at_; }
 
   /// Blocks until an event arrives from `sources`, the lock is lost, SIGKILL is due, or `until`
   /// passes.
@@ -68,7 +71,7 @@ class LossHandler {
       is_lost_ = true;
       if (is_terminating()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
       if (options.on_lost == OnLost::terminate) kill_at_ = Clock::now() + options.grace;
-      warn_of_loss(lock_, Clock::now() - began_);
+      warn_of_loss(lock_, Clock::now() - started_at_);
     }
     if (kill_at_ && Clock::now() >= *kill_at_) {
       kill_at_.reset();
@@ -79,7 +82,7 @@ class LossHandler {
  private:
   const Command& command_;
   const RunLock& lock_;
-  const Clock::time_point began_ = Clock::now();
+  const Clock::time_point started_at_ = Clock::now();
   const WakeFd wake_fd_;
   const std::stop_callback<std::function<void()>> on_loss_;
   bool is_lost_ = false;
@@ -89,43 +92,43 @@ class LossHandler {
 /// Waits for the processes that remain after the command has exited. Stops waiting once SIGKILL has
 /// been sent, because any process that survives it belongs to another user.
 void wait_for_remaining(const Command& command, const RunLock& lock, const EventSources& sources,
-                        LossHandler& loss) {
+                        LossHandler& loss_handler) {
   // Polling is only a fallback, because SIGCHLD usually reports the exit of the last process.
   constexpr std::chrono::seconds poll_interval{1};
   constexpr std::chrono::seconds warn_after{3};
   auto warn_at = Clock::now() + warn_after;
-  while (!loss.has_killed()) {
-    const pid_t survivor = command.find_survivor();
-    if (survivor == 0) return;
-    if (!loss.is_lost() && Clock::now() >= warn_at) {
+  while (!loss_handler.has_sent_sigkill()) {
+    const pid_t remaining_pid = command.find_remaining_process();
+    if (remaining_pid == 0) return;
+    if (!loss_handler.is_lost() && Clock::now() >= warn_at) {
       warn_at = Clock::time_point::max();
       warn(
           fmt::format("the command has exited, but {} stays held until its remaining processes "
                       "exit, including {} {}",
                       lock.name(RunLock::KeySelection::all_keys),
-                      survivor < 0 ? "process group" : "process", std::abs(survivor)));
+                      remaining_pid < 0 ? "process group" : "process", std::abs(remaining_pid)));
     }
-    loss.wait(sources, Clock::now() + poll_interval);
+    loss_handler.wait(sources, Clock::now() + poll_interval);
     forward_signals(command, sources);
-    loss.send_due_signals();
+    loss_handler.send_due_signals();
   }
 }
 
 }  // namespace
 
 bool supervise(const Command& command, const RunLock& lock, const EventSources& sources) {
-  LossHandler loss(command, lock);
-  while (!command.has_ended()) {
-    loss.send_due_signals();
-    loss.wait(sources, Clock::time_point::max());
+  LossHandler loss_handler(command, lock);
+  while (!command.has_exited()) {
+    loss_handler.send_due_signals();
+    loss_handler.wait(sources, Clock::time_point::max());
     forward_signals(command, sources);
   }
   // Drain the signals once more. Ctrl-C may have terminated the command before this process read
   // its own copy of the signal, and terminate_remaining() needs to know about it.
   forward_signals(command, sources);
-  if (loss.is_terminating() || command.terminate_remaining())
-    wait_for_remaining(command, lock, sources, loss);
-  return loss.is_lost();
+  if (loss_handler.is_terminating() || command.terminate_remaining())
+    wait_for_remaining(command, lock, sources, loss_handler);
+  return loss_handler.is_lost();
 }
 
 int report_exec_failure(const RunOptions& options, int exec_error) {

@@ -13,9 +13,9 @@ namespace memcachedlock::cli {
 struct Command {
   std::function<void(int signal)> send;
   std::function<void(ReceivedSignal signal)> forward;
-  std::function<bool()> has_ended;
-  std::function<bool()> terminate_remaining;  ///< see Child::terminate_remaining()
-  std::function<pid_t()> find_survivor;       ///< see Child::find_survivor()
+  std::function<bool()> has_exited;
+  std::function<bool()> terminate_remaining;      ///< see Child::terminate_remaining()
+  std::function<pid_t()> find_remaining_process;  ///< see Child::find_remaining_process()
 };
 
 /// Holds the lock until the command has exited. If a signal terminated the command, also waits for

@@ -36,27 +36,29 @@ bool WakeFd::take_notification() const noexcept {
 }
 
 int open_own_pidfd() {
-  const int process = static_cast<int>(syscall(SYS_pidfd_open, getpid(), 0));
-  if (process < 0) throw std::system_error(errno, std::generic_category(), "pidfd_open");
-  return process;
+  const int pidfd = static_cast<int>(syscall(SYS_pidfd_open, getpid(), 0));
+  if (pidfd < 0) throw std::system_error(errno, std::generic_category(), "pidfd_open");
+  return pidfd;
 }
 
-bool has_ended(int process) {
-  pollfd poll_fd{process, POLLIN, 0};
-  return process >= 0 && poll(&poll_fd, 1, 0) > 0;
+bool has_exited(int pidfd) {
+  pollfd poll_fd{pidfd, POLLIN, 0};
+  return pidfd >= 0 && poll(&poll_fd, 1, 0) > 0;
 }
 
-void send(int process, int signal) { syscall(SYS_pidfd_send_signal, process, signal, nullptr, 0); }
+void send_signal(int pidfd, int signal) {
+  syscall(SYS_pidfd_send_signal, pidfd, signal, nullptr, 0);
+}
 
-void forward_signal(ReceivedSignal signal, int process) {
-  if (signal.number != 0 && signal.sender != getppid()) send(process, signal.number);
+void forward_signal(ReceivedSignal signal, int pidfd) {
+  if (signal.number != 0 && signal.sender != getppid()) send_signal(pidfd, signal.number);
 }
 
 void wait_for(const EventSources& sources, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until) {
-  std::array<pollfd, 3> poll_fds{{{sources.signals, POLLIN, 0},
+  std::array<pollfd, 3> poll_fds{{{sources.signal_fd, POLLIN, 0},
                                   {wake_fd.descriptor(), POLLIN, 0},
-                                  {sources.process, POLLIN, 0}}};
+                                  {sources.command_pidfd, POLLIN, 0}}};
   int timeout_ms = -1;
   if (until) {
     const auto remaining =

@@ -28,21 +28,22 @@ class WakeFd {
 
 /// The descriptors that wait_for() watches besides the WakeFd.
 struct EventSources {
-  int signals = -1;  ///< from catch_signals()
-  int process = -1;  ///< pidfd of the command with --no-fork, otherwise -1
+  int signal_fd = -1;      ///< from catch_signals()
+  int command_pidfd = -1;  ///< pidfd of the command with --no-fork, otherwise -1
 };
 
 /// Returns a pidfd for this process. Throws std::system_error on failure, including on Linux before
 /// 5.3, which has no pidfd_open().
 int open_own_pidfd();
-/// Returns whether the process behind a pidfd has exited. Returns false if `process` is -1.
-bool has_ended(int process);
+/// Returns whether the process behind a pidfd has exited. Returns false if `pidfd` is -1.
+bool has_exited(int pidfd);
 /// Sends a signal through a pidfd. Does nothing if the process has exited.
-void send(int process, int signal);
-/// Forwards a received signal through a pidfd, unless the parent of this process sent it. The
-/// keeper's parent is the service manager that adopted it, which signals the command directly as
-/// well.
-void forward_signal(ReceivedSignal signal, int process);
+void send_signal(int pidfd, int signal);
+/// Forwards a received signal through a pidfd, unless the parent of this process sent it. With
+/// --no-fork, this process is the helper that holds the lock, and its parent is the service manager
+/// that adopted it as an orphan. The service manager also signals the command directly, so
+/// forwarding would deliver the signal twice.
+void forward_signal(ReceivedSignal signal, int pidfd);
 
 /// Blocks until a signal arrives, the process exits, `wake_fd` is notified, or `until` has passed.
 void wait_for(const EventSources& sources, const WakeFd& wake_fd,

@@ -14,14 +14,14 @@
 namespace memcachedlock::detail {
 
 void ServerView::read() {
-  versioned.reset();
+  versioned_metadata.reset();
   error.clear();
   is_unresponsive = false;
   try {
-    versioned = read_metadata(*server, {}).metadata;
-    if (versioned && !versioned->parsed) {
+    versioned_metadata = read_metadata(*server, {}).metadata;
+    if (versioned_metadata && !versioned_metadata->parsed) {
       error = fmt::format("{} stores unrecognized data instead of its server list: \"{}\"",
-                          server->name(), printable_prefix(versioned->text));
+                          server->name(), printable_prefix(versioned_metadata->text));
     }
   } catch (const std::exception& failure) {
     error = failure.what();
@@ -29,16 +29,16 @@ void ServerView::read() {
   }
 }
 
-void read_in_parallel(std::span<ServerView> servers) {
+void read_metadata_in_parallel(std::span<ServerView> servers) {
   in_parallel(servers, [](ServerView& view) {
-    if (!view.gone) view.read();
+    if (!view.is_declared_gone) view.read();
   });
 }
 
-void ServerView::write(const MetadataFactory& make) {
-  std::optional<Cas> replaced;
-  if (metadata() != nullptr) replaced = versioned->cas;
-  versioned = write_metadata(*server, {}, make, replaced).metadata;
+void ServerView::write(const MetadataFactory& make_metadata) {
+  std::optional<Cas> expected_cas;
+  if (metadata() != nullptr) expected_cas = versioned_metadata->cas;
+  versioned_metadata = write_metadata(*server, {}, make_metadata, expected_cas).metadata;
 }
 
 bool is_same_server(const ServerView& one, const ServerView& other) {
@@ -51,43 +51,50 @@ bool has_server(const Routing& list, const Server& server) {
 }
 
 ClusterView::ClusterView(MembershipTracker& membership_tracker,
-                         const std::vector<const Routing*>& roots,
-                         const std::vector<ServerAddress>& gone) {
-  for (const Routing* list : roots) add(*list, gone);
-  // Also add the servers that the metadata lists. This finds the current servers even from a server
-  // that was removed, because it still stores the list that replaced it.
+                         const std::vector<const Routing*>& initial_lists,
+                         const std::vector<ServerAddress>& gone_servers) {
+  for (const Routing* list : initial_lists) add_servers_of(*list, gone_servers);
+  // Also add the servers that the metadata lists. That way, the current servers are found even if
+  // the only known server has been removed from the list, because a removed server stores the list
+  // that removed it.
   // NOLINTNEXTLINE(modernize-loop-convert): add() appends to the vector during the loop
-  for (std::size_t index = 0; index < all_.size(); ++index) {
-    if (all_[index].metadata() == nullptr) continue;
-    const ServerMetadata metadata = *all_[index].metadata();
+  for (std::size_t index = 0; index < server_views_.size(); ++index) {
+    if (server_views_[index].metadata() == nullptr) continue;
+    const ServerMetadata metadata = *server_views_[index].metadata();
     try {
-      add(membership_tracker.known().routing(metadata.list.text), gone);
-      if (metadata.next) add(membership_tracker.known().routing(metadata.next->text), gone);
+      add_servers_of(membership_tracker.known().routing(metadata.list.text), gone_servers);
+      if (metadata.next)
+        add_servers_of(membership_tracker.known().routing(metadata.next->text), gone_servers);
     } catch (const InvalidServers& error) {
       // Any client can write the metadata, so the list may be invalid.
-      all_[index].error = fmt::format("{} stores an invalid server list: {}",
-                                      all_[index].server->name(), error.what());
+      server_views_[index].error = fmt::format("{} stores an invalid server list: {}",
+                                               server_views_[index].server->name(), error.what());
     }
   }
 }
 
-void ClusterView::add(const Routing& list, const std::vector<ServerAddress>& gone) {
-  const std::size_t known = all_.size();
+void ClusterView::add_servers_of(const Routing& list,
+                                 const std::vector<ServerAddress>& gone_servers) {
+  const std::size_t first_added_index = server_views_.size();
   for (Server* server : list.servers()) {
-    if (std::ranges::find(all_, server, &ServerView::server) != all_.end()) continue;
-    ServerView& view = all_.emplace_back();
+    if (std::ranges::find(server_views_, server, &ServerView::server) != server_views_.end())
+      continue;
+    ServerView& view = server_views_.emplace_back();
     view.server = server;
-    view.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();
+    view.is_declared_gone = std::find(gone_servers.begin(), gone_servers.end(),
+                                      server->address()) != gone_servers.end();
   }
-  read_in_parallel(std::span(all_).subspan(known));
+  read_metadata_in_parallel(std::span(server_views_).subspan(first_added_index));
 }
 
-StoredServerList ClusterView::with_self(const Routing& list, const ServerView& view) const {
+StoredServerList ClusterView::list_with_self_marked(const Routing& list,
+                                                    const ServerView& view) const {
   for (const Server* server : list.servers()) {
-    const bool is_self = server == view.server ||
-                         std::any_of(all_.begin(), all_.end(), [&](const ServerView& other) {
-                           return other.server == server && is_same_server(other, view);
-                         });
+    const bool is_self =
+        server == view.server ||
+        std::any_of(server_views_.begin(), server_views_.end(), [&](const ServerView& other) {
+          return other.server == server && is_same_server(other, view);
+        });
     if (is_self) return {list.text(), server->name()};
   }
   return {list.text(), {}};

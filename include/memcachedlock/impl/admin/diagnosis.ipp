@@ -23,36 +23,37 @@ using detail::Clock;
 using std::chrono::milliseconds;
 using std::chrono::seconds;
 
-std::uint64_t number(const detail::Statistics& statistics, const char* name) {
+std::uint64_t numeric_stat(const detail::Statistics& statistics, const char* name) {
   const auto found = statistics.find(name);
   if (found == statistics.end()) return 0;
   return detail::parse_number<std::uint64_t>(found->second).value_or(0);
 }
 
-std::string text(const detail::Statistics& statistics, const char* name) {
+std::string text_stat(const detail::Statistics& statistics, const char* name) {
   const auto found = statistics.find(name);
   return found != statistics.end() ? found->second : std::string();
 }
 
-seconds count(const detail::Statistics& statistics, const char* name) {
+seconds seconds_stat(const detail::Statistics& statistics, const char* name) {
   // Clamp the value, because a larger one would overflow when converted to nanoseconds.
-  constexpr std::uint64_t max_seconds = 9'000'000'000;  // 285 years
-  return seconds(static_cast<std::int64_t>(std::min(number(statistics, name), max_seconds)));
+  constexpr std::uint64_t max_stat_seconds = 9'000'000'000;  // 285 years
+  return seconds(
+      static_cast<std::int64_t>(std::min(numeric_stat(statistics, name), max_stat_seconds)));
 }
 
-void measure(detail::Server& server, const Key& key, int rounds, Diagnosis& result) {
+void measure_round_trips(detail::Server& server, const Key& key, int rounds, Diagnosis& result) {
   constexpr seconds time_budget{2};
-  const auto end = Clock::now() + time_budget;
-  std::vector<std::chrono::nanoseconds> times;
-  for (int round = 0; round < rounds && Clock::now() < end; ++round) {
+  const auto measure_until = Clock::now() + time_budget;
+  std::vector<std::chrono::nanoseconds> round_trip_times;
+  for (int round = 0; round < rounds && Clock::now() < measure_until; ++round) {
     const auto started = Clock::now();
     (void)server.read_lock(key);
-    times.emplace_back(Clock::now() - started);
+    round_trip_times.emplace_back(Clock::now() - started);
   }
-  std::sort(times.begin(), times.end());
-  if (times.empty()) return;
-  result.round_trip_p50 = times[times.size() / 2];
-  result.round_trip_p99 = times[times.size() * 99 / 100];
+  std::sort(round_trip_times.begin(), round_trip_times.end());
+  if (round_trip_times.empty()) return;
+  result.round_trip_p50 = round_trip_times[round_trip_times.size() / 2];
+  result.round_trip_p99 = round_trip_times[round_trip_times.size() * 99 / 100];
 }
 
 /// Returns the server's settings, or an empty map if it rejects the command, as some managed
@@ -65,7 +66,8 @@ detail::Statistics settings_of(detail::Server& server) {
   }
 }
 
-/// Sends a datagram to this process's own notify address, and returns whether it arrives.
+/// Sends a UDP notification to the address at which this process receives them, and returns whether
+/// it arrives.
 bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds max_wait{1};
   detail::Entry entry;
@@ -99,41 +101,43 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     const auto stats = server.statistics("");
     const auto settings = settings_of(server);
     const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
-    result.version = text(stats, "version");
-    result.uptime = count(stats, "uptime");
-    result.clock_offset = count(stats, "time") - now.time_since_epoch();
+    result.version = text_stat(stats, "version");
+    result.uptime = seconds_stat(stats, "uptime");
+    result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
     result.tells_settings = !settings.empty();
-    result.compare_and_swap = text(settings, "cas_enabled") != "no";
-    result.evicts = result.tells_settings && text(settings, "evictions") != "off";
-    result.login = text(settings, "auth_enabled_sasl") == "yes" ||
-                   text(settings, "auth_enabled_ascii") == "yes";
-    result.evictions = number(stats, "evictions");
-    result.flushes = number(stats, "cmd_flush");
-    result.out_of_memory = number(stats, "store_no_memory");
-    result.memory = number(stats, "limit_maxbytes");
-    result.memory_used = number(stats, "bytes");
-    result.items = number(stats, "curr_items");
-    result.connections = number(stats, "curr_connections");
+    result.compare_and_swap = text_stat(settings, "cas_enabled") != "no";
+    result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
+    result.login = text_stat(settings, "auth_enabled_sasl") == "yes" ||
+                   text_stat(settings, "auth_enabled_ascii") == "yes";
+    result.evictions = numeric_stat(stats, "evictions");
+    result.flushes = numeric_stat(stats, "cmd_flush");
+    result.out_of_memory = numeric_stat(stats, "store_no_memory");
+    result.memory = numeric_stat(stats, "limit_maxbytes");
+    result.memory_used = numeric_stat(stats, "bytes");
+    result.items = numeric_stat(stats, "curr_items");
+    result.connections = numeric_stat(stats, "curr_connections");
     result.most_connections =
-        std::max(number(settings, "maxconns"), number(stats, "max_connections"));
+        std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
-    // No lock can have this item name, because a scope is never empty and a key that contains '^'
-    // is hashed.
+    // Item names have the form PREFIX + SCOPE^KEY, or PREFIX + KEY without a scope. No lock can be
+    // named PREFIX + "^doctor", because its scope would be empty, and a key that itself contains
+    // '^' is hashed.
     const Key unused_key = *Key::from_item(prefix, prefix + "^doctor");
-    measure(server, unused_key, rounds, result);
+    measure_round_trips(server, unused_key, rounds, result);
     const auto metadata = server.read(unused_key).metadata;
     result.used = metadata.has_value();
     if (metadata && metadata->parsed) {
       result.list = metadata->parsed->lists();
       result.longest_lease = metadata->parsed->max_lease;
-      if (const seconds began{metadata->parsed->created_at}; began > seconds(0))
-        result.guard_age = std::max(count(stats, "time") - began, seconds(0));
-      // The fencing epoch starts out as the time, in nanoseconds, at which the server was first
-      // used for locks.
-      const auto created_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
-      const auto wall = std::chrono::system_clock::now().time_since_epoch();
-      result.epoch_age =
-          std::max(std::chrono::floor<milliseconds>(wall - created_at), milliseconds(0));
+      if (const seconds metadata_created_at{metadata->parsed->created_at};
+          metadata_created_at > seconds(0))
+        result.guard_age = std::max(seconds_stat(stats, "time") - metadata_created_at, seconds(0));
+      // The fencing epoch (the high-order part of each fencing token) starts out as the time, in
+      // nanoseconds, at which the server was first used for locks.
+      const auto first_used_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
+      const auto wall_clock_now = std::chrono::system_clock::now().time_since_epoch();
+      result.epoch_age = std::max(std::chrono::floor<milliseconds>(wall_clock_now - first_used_at),
+                                  milliseconds(0));
     }
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
@@ -145,11 +149,11 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     }
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
     if (const auto tls = detail::tls_options_for(address, client.options())) {
-      const auto ends =
+      const auto expiry_times =
           detail::RawSocket(address, tls, client.options().connect_timeout).certificate_expiry();
-      result.certificate_end = ends.server;
-      result.client_certificate_end = ends.client;
-      result.authority_ends = ends.authorities;
+      result.certificate_end = expiry_times.server;
+      result.client_certificate_end = expiry_times.client;
+      result.authority_ends = expiry_times.authorities;
     }
   } catch (const Error& error) {
     result.trouble = error.what();
@@ -162,12 +166,12 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
 Traffic traffic(const MemcachedClient& client, const ServerAddress& address) {
   const auto stats = detail::Cluster::of(client).server_at(address).statistics("");
   Traffic result;
-  result.reads = number(stats, "cmd_get");
-  result.writes = number(stats, "cmd_set");
-  result.swaps = number(stats, "cas_hits");
-  result.refused_swaps = number(stats, "cas_badval");
-  result.evictions = number(stats, "evictions");
-  result.uptime = count(stats, "uptime");
+  result.reads = numeric_stat(stats, "cmd_get");
+  result.writes = numeric_stat(stats, "cmd_set");
+  result.swaps = numeric_stat(stats, "cas_hits");
+  result.refused_swaps = numeric_stat(stats, "cas_badval");
+  result.evictions = numeric_stat(stats, "evictions");
+  result.uptime = seconds_stat(stats, "uptime");
   return result;
 }
 

@@ -39,7 +39,7 @@ int pop_last_number(std::string_view& text) {
   return number;
 }
 
-Participant participant(const detail::Entry& entry) {
+Participant participant_of(const detail::Entry& entry) {
   Participant result;
   result.token = entry.acquisition_id;
   std::string_view label = entry.label();
@@ -53,7 +53,7 @@ Participant participant(const detail::Entry& entry) {
 
 /// Returns the lock's name. If the item name contains only a digest, the full name may be found in
 /// the entries of the holders and waiters.
-std::string name_of(const Key& key, std::string_view prefix, const detail::Record& record) {
+std::string lock_name_of(const Key& key, std::string_view prefix, const detail::Record& record) {
   for (const detail::Entry& entry : record.entries) {
     std::string name = detail::parse_key_name(entry.who, prefix, key.item());
     if (!name.empty()) return name;
@@ -61,13 +61,13 @@ std::string name_of(const Key& key, std::string_view prefix, const detail::Recor
   return key.text();
 }
 
-/// Returns the most by which END can exceed the real end of the lease. END is deliberately padded,
-/// and rounded to whole seconds.
-milliseconds slack_of_end(const detail::Entry& holder) {
+/// Returns how much later than the real end of the lease the entry's stored expiry time can be.
+/// That time is deliberately padded, and rounded to whole seconds.
+milliseconds max_expiry_padding(const detail::Entry& holder) {
   return std::chrono::seconds(5) + holder.lease / 500;
 }
 
-struct Times {
+struct HoldTimes {
   milliseconds held_for;
   milliseconds lease_left;
 };
@@ -75,30 +75,33 @@ struct Times {
 /// Returns how long the holder has held the lock, and how much of its lease remains. Prefers the
 /// entry's timestamp, which comes from the holder's wall clock and has millisecond precision. If
 /// that clock is wrong, falls back to the server's clock, which is accurate only to a few seconds.
-Times times_of(const detail::Entry& holder, detail::Server& server) {
+HoldTimes hold_times_of(const detail::Entry& holder, detail::Server& server) {
   const milliseconds age = server.clock().wall_clock_now() - holder.since;
   if (holder.end == 0) return {age, holder.lease - age};
   const milliseconds remaining = server.clock().time_left(holder.end);
   if (holder.count != 0) return {age, remaining};  // The lease was renewed after it began.
   const bool clocks_agree =
-      std::chrono::abs(holder.lease - age - remaining) <= slack_of_end(holder);
-  return clocks_agree ? Times{age, holder.lease - age} : Times{holder.lease - remaining, remaining};
+      std::chrono::abs(holder.lease - age - remaining) <= max_expiry_padding(holder);
+  return clocks_agree ? HoldTimes{age, holder.lease - age}
+                      : HoldTimes{holder.lease - remaining, remaining};
 }
 
-/// Returns {0, 0} if the record does not show the token of its first holder.
+/// Returns the fencing token of the record's first holder, or {0, 0} if it cannot be determined
+/// from the record.
 FencingToken token_of_holder(const detail::Record& record, const detail::Snapshot& snapshot) {
-  const detail::Entry& first = record.entries.front();
-  if (first.fence) return first.fence;
+  const detail::Entry& first_holder = record.entries.front();
+  if (first_holder.fence) return first_holder.fence;
 
-  // If the record has not been written since the acquire, its CAS id is the sequence number of the
-  // fencing token.
-  const detail::ServerMetadata* const item = detail::metadata_in(snapshot);
-  const bool is_unmodified = first.confirmed && first.count == 0 && record.expiry == first.end;
-  if (item == nullptr || !is_unmodified || record.encode() != snapshot.lock->value) return {};
-  return {item->fencing_epoch, snapshot.lock->cas.id};
+  // The sequence number of a fencing token is the CAS id of the write that acquired the lock. The
+  // record still has that CAS id if nobody has written it since.
+  const detail::ServerMetadata* const metadata = detail::metadata_in(snapshot);
+  const bool is_unmodified =
+      first_holder.confirmed && first_holder.count == 0 && record.expiry == first_holder.end;
+  if (metadata == nullptr || !is_unmodified || record.encode() != snapshot.lock->value) return {};
+  return {metadata->fencing_epoch, snapshot.lock->cas.id};
 }
 
-/// Returns nothing if there is no record, or if the lock is free.
+/// Returns the status of the lock in `snapshot`, or nothing if the lock is free.
 std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std::string_view prefix,
                                     const detail::Snapshot& snapshot) {
   auto record = detail::parse_record(snapshot.lock);
@@ -109,57 +112,61 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   if (record->entries.empty()) return std::nullopt;  // The lock was released or has expired.
 
   LockStatus status;
-  status.key = name_of(key, prefix, *record);
+  status.key = lock_name_of(key, prefix, *record);
   status.item = key.item();
   status.server = server.name();
-  const detail::Entry& first = record->entries.front();
-  status.reserved = first.reserved;
-  status.owner = detail::escape_invisible(detail::owner_name(first.owner()));
-  const std::size_t holders = record->holders();
+  const detail::Entry& first_holder = record->entries.front();
+  status.reserved = first_holder.reserved;
+  status.owner = detail::escape_invisible(detail::owner_name(first_holder.owner()));
+  const std::size_t holder_count = record->holders();
   for (std::size_t index = 0; index < record->entries.size(); ++index) {
-    auto& participants = index < holders ? status.holders : status.waiters;
-    participants.push_back(participant(record->entries[index]));
+    auto& participants = index < holder_count ? status.holders : status.waiters;
+    participants.push_back(participant_of(record->entries[index]));
   }
 
-  if (first.capacity == detail::unlimited) {
+  if (first_holder.capacity == detail::unlimited) {
     status.mode = Mode::shared;
   } else {
-    status.slots = static_cast<int>(first.capacity);
+    status.slots = static_cast<int>(first_holder.capacity);
   }
 
-  status.timeout = first.lease;
+  status.timeout = first_holder.lease;
   status.usual_hold = record->hold.typical;
   status.releases = record->hold.releases;
-  if (first.confirmed) {
-    const Times times = times_of(first, server);
-    if (first.since.count() != 0) status.held_for = std::max(times.held_for, milliseconds(0));
-    const bool outlasts_lease =
-        first.reserved && times.lease_left > first.lease + slack_of_end(first);
-    status.lease_left = outlasts_lease ? times.lease_left
-                                       : std::clamp(times.lease_left, milliseconds(0), first.lease);
+  if (first_holder.confirmed) {
+    const HoldTimes times = hold_times_of(first_holder, server);
+    if (first_holder.since.count() != 0)
+      status.held_for = std::max(times.held_for, milliseconds(0));
+    const bool is_reserved_beyond_lease =
+        first_holder.reserved &&
+        times.lease_left > first_holder.lease + max_expiry_padding(first_holder);
+    status.lease_left = is_reserved_beyond_lease
+                            ? times.lease_left
+                            : std::clamp(times.lease_left, milliseconds(0), first_holder.lease);
   }
   status.token = token_of_holder(*record, snapshot);
   return status;
 }
 
-/// Returns the second server at which the key must be held while the server list changes; otherwise
-/// null.
-detail::Server* second_server(const detail::Cluster& cluster, const detail::Server& server,
-                              const Key& key) {
-  const detail::Routing* const next = cluster.membership().next;
-  if (next == nullptr) return nullptr;
-  detail::Server& second = next->server_of(key);
-  return second.name() != server.name() ? &second : nullptr;
+/// During a server list change, returns the server to which the key is moving. Returns null if no
+/// change is in progress or the key stays on `server`.
+detail::Server* destination_server(const detail::Cluster& cluster, const detail::Server& server,
+                                   const Key& key) {
+  const detail::Routing* const new_list = cluster.membership().next;
+  if (new_list == nullptr) return nullptr;
+  detail::Server& destination = new_list->server_of(key);
+  return destination.name() != server.name() ? &destination : nullptr;
 }
 
-std::string second_server_name(const detail::Cluster& cluster, const detail::Server& server,
-                               const Key& key) {
-  const detail::Server* const second = second_server(cluster, server, key);
-  return second != nullptr ? second->name() : std::string();
+std::string destination_server_name(const detail::Cluster& cluster, const detail::Server& server,
+                                    const Key& key) {
+  const detail::Server* const destination = destination_server(cluster, server, key);
+  return destination != nullptr ? destination->name() : std::string();
 }
 
-/// Returns an entry's OWNER@HOST:PID:THREAD. Omits THREAD for a MajorityLock, because a background
-/// thread may have acquired some of its replicas.
+/// Returns a text that identifies the entry's holder on every server, in the form
+/// OWNER@HOST:PID:THREAD. Omits THREAD for a MajorityLock, because different threads may have
+/// acquired its replicas (its copies on different servers).
 std::string holder_label(const detail::Entry& entry) {
   if (!entry.needs_majority()) return entry.who;
   const std::string_view label = entry.label();
@@ -170,7 +177,7 @@ std::string holder_label(const detail::Entry& entry) {
 template <class F>
 std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
                                         const F& is_selected) {
-  std::vector<std::string> labels;
+  std::vector<std::string> holder_labels;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::parse_record(server.read_lock(key).lock);
     if (!record) break;
@@ -181,10 +188,10 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
     // The removal fails if the holder has renewed its lease in the meantime, so read the record
     // again.
     if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
-    labels.push_back(holder_label(*found));
+    holder_labels.push_back(holder_label(*found));
     tries = 0;
   }
-  return labels;
+  return holder_labels;
 }
 
 /// The status of a lock according to one server.
@@ -196,17 +203,17 @@ struct ReplicaStatus {
 std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Key& key) {
   detail::Cluster& cluster = detail::Cluster::of(client);
   // The maximum number of server list changes to follow during this call.
-  constexpr int max_changes = 4;
+  constexpr int max_list_changes = 4;
   for (int tries = 0;; ++tries) {
     detail::Server& server = cluster.server_of(key);
     const detail::Snapshot snapshot = server.read(key);
     cluster.check(server, snapshot.metadata, key);
-    if (&server != &cluster.server_of(key) && tries < max_changes) continue;
+    if (&server != &cluster.server_of(key) && tries < max_list_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
     const auto record = detail::parse_record(snapshot.lock);
     if (snapshot.lock && !record) detail::raise_unreadable_item(key, server, snapshot.lock->value);
     if (!status) return std::nullopt;
-    status->moves_to = second_server_name(cluster, server, key);
+    status->moves_to = destination_server_name(cluster, server, key);
     return ReplicaStatus{*std::move(status), record->entries.front().needs_majority()};
   }
 }
@@ -221,8 +228,8 @@ std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   return replicas;
 }
 
-/// Returns the first replica that satisfies the predicate. Throws Unavailable if none does and the
-/// home server of `key` itself did not respond.
+/// Returns the first key of replicas_of() that satisfies the predicate. Throws Unavailable if none
+/// does and the server that stores `key` itself did not respond.
 template <class F>
 std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& predicate) {
   const detail::Cluster& cluster = detail::Cluster::of(client);
@@ -239,44 +246,45 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
   return std::nullopt;
 }
 
-/// Returns the status of the first replica that is held. For a MajorityLock, prefers a process that
-/// holds two replicas, because a single replica may be held by a mere waiter.
+/// Returns the status of the lock, which is normally that of its first held replica. For a
+/// MajorityLock, prefers a replica whose holder also holds a second one, because a process with
+/// only one replica has no majority and is still waiting.
 std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const Key& key) {
-  std::vector<LockStatus> held;
-  std::size_t best = 0;
-  const auto is_conclusive = [&](const Key& replica) {
+  std::vector<LockStatus> held_replicas;
+  std::size_t best_index = 0;
+  const auto identifies_holder = [&](const Key& replica) {
     const auto inspected = inspect_key(client, replica);
     if (!inspected) return false;
-    held.push_back(inspected->status);
+    held_replicas.push_back(inspected->status);
     const Participant& holder = inspected->status.holders.front();
-    for (std::size_t index = 0; index + 1 < held.size(); ++index) {
-      const Participant& other = held[index].holders.front();
+    for (std::size_t index = 0; index + 1 < held_replicas.size(); ++index) {
+      const Participant& other = held_replicas[index].holders.front();
       if (other.host != holder.host || other.pid != holder.pid) continue;
-      best = index;
+      best_index = index;
       return true;
     }
     return !inspected->needs_majority;
   };
   try {
-    (void)find_replica(client, key, is_conclusive);
+    (void)find_replica(client, key, identifies_holder);
   } catch (const Unavailable&) {
-    if (held.empty()) throw;
+    if (held_replicas.empty()) throw;
   }
-  return held.empty() ? std::nullopt : std::optional(held[best]);
+  return held_replicas.empty() ? std::nullopt : std::optional(held_replicas[best_index]);
 }
 
 }  // namespace
 
 std::string own_token_prefix() { return std::string(detail::process_random_id()); }
 
-std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_view text,
+std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_view key_text,
                                   std::string_view scope) {
-  const auto keys = detail::candidate_keys(client.options().prefix, scope, text);
+  const auto keys = detail::candidate_keys(client.options().prefix, scope, key_text);
   for (const Key& key : keys) {
     auto status = inspect_replicas(client, key);
     if (!status) continue;
     status->item = key.item();
-    if (&key == &keys.front()) status->key = text;  // Report the name as given, not its digest.
+    if (&key == &keys.front()) status->key = key_text;  // Report the name as given, not its digest.
     return status;
   }
   return std::nullopt;
@@ -293,8 +301,8 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);
-    // Skip records whose home is another server. Clients with a different server list left them
-    // here.
+    // Skip keys that this client's server list assigns to another server. Clients with a different
+    // server list left those records here.
     if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
@@ -305,7 +313,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
         for (std::size_t index = 0; index < chunk.size(); ++index) {
           auto status = status_of(server, chunk[index], prefix, snapshots[index]);
           if (!status) continue;
-          status->moves_to = second_server_name(cluster, server, chunk[index]);
+          status->moves_to = destination_server_name(cluster, server, chunk[index]);
           locks.push_back(*std::move(status));
         }
       });
@@ -322,26 +330,28 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
                     status.item),
         status.key, status.server);
   }
-  std::vector<std::string> labels;
+  std::vector<std::string> holder_labels;
   const auto broken_replica = find_replica(client, *key, [&](const Key& replica) {
-    labels = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
-      return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
-    });
-    return !labels.empty();
+    holder_labels =
+        remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
+          return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
+        });
+    return !holder_labels.empty();
   });
   if (!broken_replica) return Broken::changed;
   // The same holders may also have entries on other servers, for a MajorityLock or during a server
   // list change. Those entries have different acquisition ids, so match them by label.
   const auto is_same_holder = [&](const detail::Entry& entry) {
-    return std::find(labels.begin(), labels.end(), holder_label(entry)) != labels.end();
+    return std::find(holder_labels.begin(), holder_labels.end(), holder_label(entry)) !=
+           holder_labels.end();
   };
   for (const Key& replica : replicas_of(client, *key)) {
     detail::Server& server = cluster.server_of(replica);
     try {
       if (replica.number() != broken_replica->number())
         (void)remove_holders(server, replica, is_same_holder);
-      if (detail::Server* const second = second_server(cluster, server, replica)) {
-        (void)remove_holders(*second, replica, is_same_holder);
+      if (detail::Server* const destination = destination_server(cluster, server, replica)) {
+        (void)remove_holders(*destination, replica, is_same_holder);
       }
     } catch (const Unavailable&) {
       if (replica.number() == broken_replica->number()) throw;

@@ -13,17 +13,18 @@
 namespace memcachedlock::detail {
 
 /// Returns the names of the items that begin with `prefix`. The network timeouts in `options` apply
-/// to each operation, and `limit` applies to the whole call. Throws Unavailable or ServerError.
+/// to each operation, and `time_limit` applies to the whole call. Throws Unavailable or
+/// ServerError.
 std::vector<std::string> list_items(const ServerAddress& server, const ClientOptions& options,
-                                    std::string_view prefix, std::chrono::milliseconds limit);
+                                    std::string_view prefix, std::chrono::milliseconds time_limit);
 
 /// An incremental parser for the response to `lru_crawler metadump`, whose lines depend on the
 /// memcached version:
 ///   OK                               from 1.6.43 on
 ///   key=NAME exp=... la=... ...      an item; NAME is percent-encoded
-///   END                              from 1.5.4 on; earlier, the response to `version` marks the
-///   end
-/// In place of any of these lines, an error may end the list.
+///   END                              from 1.5.4 on
+/// Older servers send no END, so the client also sends `version`, and the response to that command
+/// marks the end of the list. In place of any of these lines, an error may end the list.
 class KeyDump {
  public:
   enum class State {
@@ -34,7 +35,7 @@ class KeyDump {
     refused     ///< The server sent an unexpected line. See refusal().
   };
 
-  /// Keeps the names that begin with `prefix`.
+  /// Creates a parser that collects only the item names that begin with `prefix`.
   explicit KeyDump(std::string_view prefix) : prefix_(prefix) {}
 
   /// Parses the next chunk of the response, and ignores anything after its end.
@@ -45,7 +46,7 @@ class KeyDump {
   [[nodiscard]] const std::string& refusal() const noexcept { return line_; }
 
  private:
-  State read_line();
+  State parse_line();
 
   const std::string prefix_;
   State state_ = State::reading;

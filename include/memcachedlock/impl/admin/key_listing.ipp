@@ -21,7 +21,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-[[noreturn]] void refuse(const std::string& server, std::string_view response) {
+[[noreturn]] void throw_listing_rejected(const std::string& server, std::string_view response) {
   const std::string_view advice =
       response.starts_with("ERROR metadump not allowed")
           ? "it was started with -X, which disables key listing, so restart it without that option"
@@ -38,14 +38,14 @@ using std::chrono::milliseconds;
 /// Receives more of the response, and returns false if the connection was closed. Sends `version`
 /// whenever the server pauses, because old servers do not terminate the listing, and the response
 /// to `version` then marks its end.
-bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
+bool receive_dump_chunk(RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
   constexpr milliseconds idle_timeout{100};
   for (;;) {
     try {
       return socket.receive(bytes, std::min(Clock::now() + idle_timeout, deadline));
     } catch (const Failure& failure) {
-      // If the server closes the connection with `version` still unread, the close arrives as a
-      // reset.
+      // If the server closes the connection before it has read the `version` command, the client
+      // sees a TCP reset instead of a normal end of file.
       if (failure.kind == Failure::Kind::disconnected) return false;
       if (failure.kind != Failure::Kind::timeout || Clock::now() >= deadline) throw;
     }
@@ -56,47 +56,55 @@ bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) 
 /// Requests a dump in the given mode. `hash` walks the whole hash table, so it does not miss items
 /// that move between memcached's LRU lists during the dump. Servers before 1.6.10 support only
 /// `all`, which walks the LRU lists.
-KeyDump dump(std::string_view mode, const ServerAddress& server, const ClientOptions& options,
-             std::string_view prefix, Clock::time_point end) {
-  const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
+KeyDump request_key_dump(std::string_view mode, const ServerAddress& server,
+                         const ClientOptions& options, std::string_view prefix,
+                         Clock::time_point listing_deadline) {
+  const auto operation_deadline = [&] {
+    return std::min(Clock::now() + options.operation_timeout, listing_deadline);
+  };
   RawSocket socket(server, tls_options_for(server, options), options.connect_timeout);
-  socket.send(fmt::format("lru_crawler metadump {}\r\n", mode), deadline());
+  socket.send(fmt::format("lru_crawler metadump {}\r\n", mode), operation_deadline());
   KeyDump response(prefix);
-  for (bool responded = false; response.state() == KeyDump::State::reading; responded = true) {
+  for (bool has_responded = false; response.state() == KeyDump::State::reading;
+       has_responded = true) {
     std::string bytes;
-    if (receive(socket, bytes, deadline())) {
-      if (!responded && bytes.starts_with(connection_limit_response))
+    if (receive_dump_chunk(socket, bytes, operation_deadline())) {
+      if (!has_responded && bytes.starts_with(connection_limit_response))
         throw Failure(Failure::Kind::disconnected, connection_limit_message);
       response.read(bytes);
-    } else if (responded) {
+    } else if (has_responded) {
       throw Failure(Failure::Kind::disconnected, connection_closed_message);
     } else {
-      refuse(server.to_string(), "(the connection was closed)");
+      throw_listing_rejected(server.to_string(), "(the connection was closed)");
     }
   }
   return response;
 }
 
 /// Lists the items, and tries again while the server is busy.
-std::vector<std::string> items_of(const ServerAddress& server, const ClientOptions& options,
-                                  std::string_view prefix, Clock::time_point end) {
+std::vector<std::string> list_items_with_retries(const ServerAddress& server,
+                                                 const ClientOptions& options,
+                                                 std::string_view prefix,
+                                                 Clock::time_point listing_deadline) {
   constexpr milliseconds retry_delay{20};
   std::string_view mode = "hash";
   bool is_busy = false;
-  while (!is_busy || Clock::now() + retry_delay < end) {
+  while (!is_busy || Clock::now() + retry_delay < listing_deadline) {
     if (is_busy) std::this_thread::sleep_for(retry_delay);
     try {
-      const KeyDump response = dump(mode, server, options, prefix, end);
+      const KeyDump response = request_key_dump(mode, server, options, prefix, listing_deadline);
       if (response.state() == KeyDump::State::done) return response.items();
       if (response.state() == KeyDump::State::not_known && mode == "hash") {
         mode = "all";
         continue;
       }
-      if (response.state() != KeyDump::State::busy) refuse(server.to_string(), response.refusal());
+      if (response.state() != KeyDump::State::busy)
+        throw_listing_rejected(server.to_string(), response.refusal());
       is_busy = true;
     } catch (const Failure&) {
-      // A failure after the deadline is reported as a busy server below, if the server was busy.
-      if (!is_busy || Clock::now() < end) throw;
+      // If the server was busy and the retries have used up the time limit, ignore this failure,
+      // because "busy" (thrown below) is the more useful error.
+      if (!is_busy || Clock::now() < listing_deadline) throw;
     }
   }
   throw Unavailable(
@@ -106,8 +114,8 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
 
 /// Converts `failure` to Unavailable. `exceeded_limit` is the time limit of the whole listing if
 /// it was exceeded, and 0 otherwise.
-[[noreturn]] void raise(const Failure& failure, const std::string& server,
-                        milliseconds exceeded_limit) {
+[[noreturn]] void throw_listing_unavailable(const Failure& failure, const std::string& server,
+                                            milliseconds exceeded_limit) {
   if (exceeded_limit.count() > 0) {
     throw Unavailable(
         fmt::format(
@@ -121,13 +129,14 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
 }  // namespace
 
 std::vector<std::string> list_items(const ServerAddress& server, const ClientOptions& options,
-                                    std::string_view prefix, milliseconds limit) {
-  const auto end = Clock::now() + limit;
+                                    std::string_view prefix, milliseconds time_limit) {
+  const auto listing_deadline = Clock::now() + time_limit;
   std::vector<std::string> items;
   try {
-    items = items_of(server, options, prefix, end);
+    items = list_items_with_retries(server, options, prefix, listing_deadline);
   } catch (const Failure& failure) {
-    raise(failure, server.to_string(), Clock::now() >= end ? limit : milliseconds(0));
+    throw_listing_unavailable(failure, server.to_string(),
+                              Clock::now() >= listing_deadline ? time_limit : milliseconds(0));
   }
   std::sort(items.begin(), items.end());
   items.erase(std::unique(items.begin(), items.end()), items.end());
@@ -137,24 +146,25 @@ std::vector<std::string> list_items(const ServerAddress& server, const ClientOpt
 void KeyDump::read(std::string_view bytes) {
   constexpr std::size_t max_line_length = 4'096;
   while (state_ == State::reading && !bytes.empty()) {
-    const auto end = bytes.find('\n');
-    line_ += bytes.substr(0, end);
-    if (end == std::string_view::npos) {
+    const auto line_end = bytes.find('\n');
+    line_ += bytes.substr(0, line_end);
+    if (line_end == std::string_view::npos) {
       if (line_.size() > max_line_length) state_ = State::refused;
       break;
     }
-    bytes.remove_prefix(end + 1);
+    bytes.remove_prefix(line_end + 1);
     if (line_.ends_with('\r')) line_.pop_back();  // Item lines end in a bare '\n'.
-    state_ = read_line();
+    state_ = parse_line();
     if (state_ == State::reading) line_.clear();
   }
 }
 
-KeyDump::State KeyDump::read_line() {
+KeyDump::State KeyDump::parse_line() {
   const std::string_view line = line_;
-  constexpr std::string_view item = "key=";
-  if (line.starts_with(item)) {
-    std::string name = percent_decoded(line.substr(item.size(), line.find(' ') - item.size()));
+  constexpr std::string_view item_line_prefix = "key=";
+  if (line.starts_with(item_line_prefix)) {
+    std::string name = percent_decoded(
+        line.substr(item_line_prefix.size(), line.find(' ') - item_line_prefix.size()));
     if (name.starts_with(prefix_)) items_.push_back(std::move(name));
     return State::reading;
   }

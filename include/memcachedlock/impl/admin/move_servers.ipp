@@ -28,13 +28,13 @@ using std::chrono::milliseconds;
 
 /// A server list change, run in rounds. Each round starts from the servers' current metadata, so it
 /// can resume an interrupted change and redo writes that a server lost in a restart or flush.
-class Move {
+class MoveCoordinator {
  public:
-  Move(detail::MembershipTracker& membership_tracker, std::string_view to,
-       const MoveOptions& options)
+  MoveCoordinator(detail::MembershipTracker& membership_tracker, std::string_view new_list,
+                  const MoveOptions& options)
       : membership_tracker_(membership_tracker),
         options_(options),
-        to_(membership_tracker.known().routing(to)) {}
+        new_list_(membership_tracker.known().routing(new_list)) {}
 
   Moved run() {
     if (options_.wait && options_.wait->count() < 0) {
@@ -49,99 +49,102 @@ class Move {
   }
 
  private:
-  /// Returns nothing if the servers must be read again.
+  /// Reads all servers and runs the remaining steps. Returns nothing if another round is needed,
+  /// because the metadata may have changed since it was read.
   std::optional<Moved> run_round() {
     detail::throw_if_stopped(options_.stop);
-    detail::ClusterView cluster_view(membership_tracker_, {&membership_tracker_.configured(), &to_},
-                                     options_.gone);
+    detail::ClusterView cluster_view(
+        membership_tracker_, {&membership_tracker_.configured(), &new_list_}, options_.gone);
     const MoveState state =
-        detail::inspect_move(membership_tracker_, cluster_view, to_, options_.gone);
-    detail::MoveSteps steps(cluster_view, state, to_, options_.stop);
+        detail::determine_move_state(membership_tracker_, cluster_view, new_list_, options_.gone);
+    detail::MoveSteps steps(cluster_view, state, new_list_, options_.stop);
     const milliseconds restart_window = membership_tracker_.options().restart_window;
-    from_ = state.from;
+    old_list_ = state.old_list;
     switch (state.next) {
       case MoveState::Next::nothing:
         return Moved::already;
-      case MoveState::Next::first_list:
+      case MoveState::Next::initial_list:
         // All servers may have been restarted or flushed while earlier leases are still running, so
         // wait for those leases to expire first.
-        if (!std::exchange(has_waited_for_first_list_, true)) {
+        if (!std::exchange(has_waited_for_initial_list_, true)) {
           wait_for(options_.wait.value_or(restart_window));
           return {};
         }
-        report(MoveProgress::Step::begin);
-        write_initial_list(cluster_view, to_, membership_tracker_.options());
+        report_progress(MoveProgress::Step::begin);
+        write_initial_list(cluster_view, new_list_, membership_tracker_.options());
         return Moved::moved;
       case MoveState::Next::revert:
         // A server that was restarted or flushed may have been the only one that had already
         // switched to the other list. Locks may then be held under that list only, so wait for
         // their leases to expire before reverting.
-        if (state.has_lost_memory && !std::exchange(has_waited_to_revert_, true)) {
+        if (state.was_restarted_or_flushed && !std::exchange(has_waited_to_revert_, true)) {
           wait_for(options_.wait.value_or(std::max(state.longest_lease, restart_window)));
           return {};
         }
-        report(MoveProgress::Step::begin);
+        report_progress(MoveProgress::Step::begin);
         if (!steps.revert()) return {};
         return Moved::moved;
       case MoveState::Next::begin:
-        report(MoveProgress::Step::begin);
+        report_progress(MoveProgress::Step::begin);
         if (!steps.begin()) return {};
         if (options_.part == MoveOptions::Part::begin) return Moved::begun;
         wait_for(options_.wait.value_or(steps.longest_lease()));
-        if (!steps.is_begun()) return {};
+        if (!steps.are_both_lists_intact()) return {};
         break;
       case MoveState::Next::finish:
         if (options_.part == MoveOptions::Part::begin) return Moved::begun;
         break;
     }
-    report(MoveProgress::Step::finish);
+    report_progress(MoveProgress::Step::finish);
     if (!steps.finish()) return {};
     return Moved::moved;
   }
 
-  void report(MoveProgress::Step step, milliseconds remaining = milliseconds(0)) const {
+  void report_progress(MoveProgress::Step step, milliseconds remaining = milliseconds(0)) const {
     if (!options_.progress) return;
-    options_.progress(
-        {step, remaining, from_ != nullptr ? from_->text() : std::string(), to_.text()});
+    options_.progress({step, remaining, old_list_ != nullptr ? old_list_->text() : std::string(),
+                       new_list_.text()});
   }
 
-  /// Waits for `time`, but for at least 2 s, because a notified waiter may rely on its lock for
-  /// that long without contacting the server.
+  /// Waits for `time`, but for at least 2 s. A waiter that is notified that it has been granted the
+  /// lock may use the lock for that long without contacting the server, and thus without learning
+  /// of the new list.
   void wait_for(milliseconds time) const {
     constexpr milliseconds min_wait{2'000};
     time = std::max(time, min_wait);
     const auto deadline = Clock::now() + time + time / 100;
-    std::condition_variable_any changed;
+    std::condition_variable_any never_notified;
     detail::Mutex mutex;
     for (auto now = Clock::now(); now < deadline; now = Clock::now()) {
       detail::throw_if_stopped(options_.stop);
-      report(MoveProgress::Step::wait, std::chrono::ceil<milliseconds>(deadline - now));
+      report_progress(MoveProgress::Step::wait, std::chrono::ceil<milliseconds>(deadline - now));
       const detail::MutexLock lock(mutex);
-      changed.wait_until(mutex, options_.stop,
-                         std::min<Clock::time_point>(deadline, now + std::chrono::seconds(1)),
-                         [] { return false; });
+      never_notified.wait_until(
+          mutex, options_.stop,
+          std::min<Clock::time_point>(deadline, now + std::chrono::seconds(1)),
+          [] { return false; });
     }
   }
 
   detail::MembershipTracker& membership_tracker_;
   const MoveOptions& options_;
-  const Routing& to_;
-  const Routing* from_ = nullptr;
-  bool has_waited_for_first_list_ = false;
+  const Routing& new_list_;
+  const Routing* old_list_ = nullptr;
+  bool has_waited_for_initial_list_ = false;
   bool has_waited_to_revert_ = false;
 };
 
 }  // namespace
 
 Moved move_servers(const MemcachedClient& client, std::string_view to, const MoveOptions& options) {
-  return Move(detail::Cluster::of(client).membership_tracker(), to, options).run();
+  return MoveCoordinator(detail::Cluster::of(client).membership_tracker(), to, options).run();
 }
 
 std::vector<ServerState> show_servers(const MemcachedClient& client) {
   detail::MembershipTracker& membership_tracker = detail::Cluster::of(client).membership_tracker();
   const detail::ClusterView cluster_view(membership_tracker, {&membership_tracker.configured()});
   std::vector<ServerState> result;
-  for (const detail::ServerView& view : cluster_view.all()) {
+  for (const detail::ServerView& view : cluster_view.server_views()) {
     ServerState& state = result.emplace_back();
     state.server = view.server->name();
     state.trouble = view.error;

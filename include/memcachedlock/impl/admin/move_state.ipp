@@ -2,17 +2,21 @@
 // coordinator keeps no state of its own, so an interrupted change resumes from what the server
 // metadata shows:
 //
-//   the metadata has     the coordinator stopped            next step
-//   no confirmed list    -                                  first_list
-//   OLD at any server    before it reached all servers      begin
-//   OLD>NEW              before its first write of NEW      begin, which waits again in full
-//   OLD>NEW and NEW      after that write                   finish
-//   NEW, but one is lost at the end                         finish
-//   NEW                  at the end                         nothing
-//   NEW>OTHER            in a change away from NEW          revert
+//   the servers store          the previous run stopped           next step
+//   no confirmed list          -                                  initial_list
+//   OLD (on any server)        before it reached all servers      begin
+//   OLD>NEW                    before its first write of NEW      begin, with the full wait again
+//   OLD>NEW on some, else NEW  after its first write of NEW       finish
+//   NEW, but one has nothing   at the end                         finish
+//   NEW                        at the end                         nothing
+//   NEW>OTHER                  in a change away from NEW          revert
 //
-// check_all() first rejects servers that cannot take part, and take_census() classifies the
-// metadata. inspect_move() and next_step() then choose the row, and move_servers.ipp runs its step.
+// OLD>NEW means that a server stores both the old and the new list. Metadata is "confirmed" once it
+// is no longer tentative, and only then may clients acquire locks on that server.
+//
+// check_servers_can_take_part() first rejects servers that cannot take part, and
+// summarize_stored_lists() classifies the metadata. determine_move_state() and next_step() then
+// choose the row, and move_servers.ipp runs its step.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
@@ -33,21 +37,21 @@ namespace {
 
 using Problems = std::vector<std::string>;
 
-std::string refusal(const Problems& problems) {
+std::string rejection_message(const Problems& problems) {
   return fmt::format("the server list was not changed: {}", fmt::join(problems, "; "));
 }
 
-void refuse_if_any(const Problems& problems) {
-  if (!problems.empty()) throw ServerError(refusal(problems));
+void throw_if_any_problem(const Problems& problems) {
+  if (!problems.empty()) throw ServerError(rejection_message(problems));
 }
 
 /// Returns whether the server has compare-and-swap disabled. The coordinator must know this before
 /// its first write, or it would direct clients to a server that cannot grant locks.
 bool lacks_cas(const ServerView& view) {
-  // Without compare-and-swap, every item has the CAS id 0. Avoid querying the settings in this
-  // case, because a rejected query closes the connection, which would invalidate the CAS id that
-  // the coordinator has read.
-  if (view.versioned) return view.versioned->cas.id == 0;
+  // Without compare-and-swap, every item has the CAS id 0. If the metadata item exists, check its
+  // CAS id instead of querying the settings, because a rejected query closes the connection, which
+  // would invalidate the CAS id that the coordinator has read.
+  if (view.versioned_metadata) return view.versioned_metadata->cas.id == 0;
 
   Server& server = *view.server;
   const Statistics settings = server.execute({}, &Connection::read_settings);
@@ -59,14 +63,15 @@ bool lacks_cas(const ServerView& view) {
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
       .key = name, .command = Connection::Command::add, .value = "1", .expiry = 10};
-  const auto metadata = server.write_and_read_items({&probe, 1}, {}).front().lock;
-  return metadata && metadata->cas.id == 0;
+  const auto probe_item = server.write_and_read_items({&probe, 1}, {}).front().lock;
+  return probe_item && probe_item->cas.id == 0;
 }
 
 /// Appends to `problems` any reason why the server cannot take part in the change.
-void check(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
-           const ServerView& view, const Routing& to, Problems& problems) {
-  if (view.gone) return;
+void check_server_can_take_part(MembershipTracker& membership_tracker,
+                                const ClusterView& cluster_view, const ServerView& view,
+                                const Routing& new_list, Problems& problems) {
+  if (view.is_declared_gone) return;
   if (!view.error.empty()) {
     problems.push_back(view.error);
     return;
@@ -81,11 +86,12 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
     problems.emplace_back(error.what());
   }
 
-  // The metadata marks only one list entry as the server itself, so clients would reject a second
-  // name for it.
-  for (const ServerView& other : cluster_view.all()) {
+  // The metadata marks only one list entry as the server itself, so clients would reject a list
+  // that contains the same server under two names.
+  for (const ServerView& other : cluster_view.server_views()) {
     if (&other == &view) break;
-    const bool are_both_listed = has_server(to, *view.server) && has_server(to, *other.server);
+    const bool are_both_listed =
+        has_server(new_list, *view.server) && has_server(new_list, *other.server);
     if (are_both_listed && is_same_server(view, other)) {
       problems.push_back(
           fmt::format("{} and {} are the same server", other.server->name(), view.server->name()));
@@ -93,27 +99,28 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
   }
 }
 
-void check_all(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
-               const Routing& to) {
+void check_servers_can_take_part(MembershipTracker& membership_tracker,
+                                 const ClusterView& cluster_view, const Routing& new_list) {
   Problems problems;
-  for (const ServerView& view : cluster_view.all())
-    check(membership_tracker, cluster_view, view, to, problems);
+  for (const ServerView& view : cluster_view.server_views())
+    check_server_can_take_part(membership_tracker, cluster_view, view, new_list, problems);
 
   // Distinguish an outage from other problems, because the caller can simply retry after
   // Unavailable, but must fix something after ServerError.
-  const auto unresponsive = std::ranges::count_if(cluster_view.all(), &ServerView::is_unresponsive);
-  const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive);
-  if (!problems.empty() && is_only_an_outage) throw Unavailable(refusal(problems));
-  refuse_if_any(problems);
+  const auto unresponsive_count =
+      std::ranges::count_if(cluster_view.server_views(), &ServerView::is_unresponsive);
+  const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive_count);
+  if (!problems.empty() && is_only_an_outage) throw Unavailable(rejection_message(problems));
+  throw_if_any_problem(problems);
 }
 
-/// Updates the highest fencing epoch, the longest lease and `has_lost_memory` in `state` from one
-/// server's metadata.
-void accumulate_state(MoveState& state, const ServerView& view, const Routing& to) {
+/// Updates the highest fencing epoch, the longest lease and `was_restarted_or_flushed` in `state`
+/// from one server's metadata.
+void add_server_to_state(MoveState& state, const ServerView& view, const Routing& new_list) {
   const ServerMetadata* const metadata = view.metadata();
-  const bool is_in_new_list = has_server(to, *view.server);
+  const bool is_in_new_list = has_server(new_list, *view.server);
   if (metadata == nullptr) {
-    state.has_lost_memory = state.has_lost_memory || is_in_new_list;
+    state.was_restarted_or_flushed = state.was_restarted_or_flushed || is_in_new_list;
     return;
   }
 
@@ -121,74 +128,78 @@ void accumulate_state(MoveState& state, const ServerView& view, const Routing& t
       std::max({state.highest_fencing_epoch, metadata->fencing_epoch, metadata->floor});
   state.longest_lease = std::max(state.longest_lease, metadata->max_lease);
 
-  // Metadata that is recreated during the change starts out unconfirmed. Its fencing epoch is above
-  // the floor and is then copied to the other servers, so any server may reveal the loss.
+  // Metadata that a client recreates after a restart or flush starts out unconfirmed. During a
+  // change, it also gets a fencing epoch above ServerMetadata::floor, and that epoch is copied to
+  // the other servers. Such an epoch on any server therefore shows that one of them lost its
+  // metadata.
   const bool is_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
-  state.has_lost_memory = state.has_lost_memory || (is_in_new_list && is_recreated);
+  state.was_restarted_or_flushed =
+      state.was_restarted_or_flushed || (is_in_new_list && is_recreated);
 }
 
 /// A summary of which lists the servers store.
-struct Census {
+struct StoredListSummary {
   /// The old list, or null if there is none.
-  const Routing* from = nullptr;
+  const Routing* old_list = nullptr;
   /// The servers that store only the new list.
   std::vector<const Server*> servers_with_new_list;
-  /// The lists stored on servers that are not themselves in the list.
+  /// The lists stored on removed servers. A removed server stores the list that no longer has it.
   std::set<std::string> lists_of_removed_servers;
   /// Whether all servers of the new list store only that list, and no other list is in use.
-  bool is_complete = true;
-  bool any_confirmed = false;
-  bool any_old = false;       ///< Some server stores only the old list.
-  bool needs_revert = false;  ///< Some server is changing away from the new list.
+  bool is_change_complete = true;
+  bool any_has_confirmed_list = false;
+  bool any_has_only_old_list = false;  ///< Some server stores only the old list.
+  bool needs_revert = false;           ///< Some server is changing away from the new list.
 };
 
 /// Classifies the metadata of all servers. Throws ServerError if they disagree about the old list,
 /// or if a change to a third list is in progress.
-Census take_census(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
-                   const Routing& to) {
-  Census census;
+StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
+                                         const ClusterView& cluster_view, const Routing& new_list) {
+  StoredListSummary summary;
   Problems problems;
-  for (const ServerView& view : cluster_view.all()) {
+  for (const ServerView& view : cluster_view.server_views()) {
     const ServerMetadata* const metadata = view.metadata();
-    const bool is_in_new_list = has_server(to, *view.server);
+    const bool is_in_new_list = has_server(new_list, *view.server);
 
     // A server without confirmed metadata grants no locks, and says nothing about the progress of
     // the change.
     if (metadata == nullptr) {
-      census.is_complete = census.is_complete && !is_in_new_list;
+      summary.is_change_complete = summary.is_change_complete && !is_in_new_list;
       continue;
     }
     if (!metadata->confirmed) {
-      census.is_complete = false;
+      summary.is_change_complete = false;
       continue;
     }
 
-    census.any_confirmed = true;
-    if (view.has_only(to)) {
-      census.servers_with_new_list.push_back(view.server);
+    summary.any_has_confirmed_list = true;
+    if (view.stores_only_list(new_list)) {
+      summary.servers_with_new_list.push_back(view.server);
       continue;
     }
 
     if (metadata->list.self.empty() && !metadata->next) {
       // An earlier change to another list removed this server.
-      census.lists_of_removed_servers.insert(metadata->list.text);
-      census.is_complete = census.is_complete && !is_in_new_list;
+      summary.lists_of_removed_servers.insert(metadata->list.text);
+      summary.is_change_complete = summary.is_change_complete && !is_in_new_list;
       continue;
     }
 
-    // The server is in use with another list, or with two.
-    census.is_complete = false;
-    census.any_old = census.any_old || !metadata->next;
-    if (metadata->next && metadata->list.text == to.text()) {
-      census.needs_revert = true;
-      census.from = &membership_tracker.known().routing(metadata->next->text);
+    // The server is in use, and stores either a list other than the new one, or two lists because a
+    // change is in progress.
+    summary.is_change_complete = false;
+    summary.any_has_only_old_list = summary.any_has_only_old_list || !metadata->next;
+    if (metadata->next && metadata->list.text == new_list.text()) {
+      summary.needs_revert = true;
+      summary.old_list = &membership_tracker.known().routing(metadata->next->text);
       continue;
     }
 
-    // The metadata holds at most two lists, so adding a third would drop a home server on which
-    // keys are still locked.
-    if (metadata->next && metadata->next->text != to.text()) {
+    // The metadata holds at most two lists, so adding a third would drop one of them, although keys
+    // are still locked on its servers.
+    if (metadata->next && metadata->next->text != new_list.text()) {
       problems.push_back(
           fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
                       "servers move --to {})",
@@ -197,69 +208,74 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
     }
 
     // Clients with two different old lists could lock the same key on different servers.
-    const Routing& from = membership_tracker.known().routing(metadata->list.text);
-    if (census.from != nullptr && census.from != &from) {
+    const Routing& old_list = membership_tracker.known().routing(metadata->list.text);
+    if (summary.old_list != nullptr && summary.old_list != &old_list) {
       problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
-                                     view.server->name(), from.text(), census.from->text()));
+                                     view.server->name(), old_list.text(),
+                                     summary.old_list->text()));
     }
-    census.from = &from;
+    summary.old_list = &old_list;
   }
-  refuse_if_any(problems);
-  return census;
+  throw_if_any_problem(problems);
+  return summary;
 }
 
 /// Refuses to revert a change that some server has already completed. A client may then hold a key
-/// only on its new home server, and the original home server would grant the key a second time.
-void check_revert_is_safe(const ClusterView& cluster_view, const Census& census) {
-  assert(census.from != nullptr);
-  const Routing& from = *census.from;
-  const bool has_ended = census.lists_of_removed_servers.contains(from.text()) ||
-                         std::any_of(cluster_view.all().begin(), cluster_view.all().end(),
-                                     [&](const ServerView& view) {
-                                       return view.has_only(from) && view.metadata()->confirmed;
-                                     });
-  if (!has_ended) return;
-  refuse_if_any(
+/// only on the server to which the key has moved, and after a revert its original server would
+/// grant the key a second time.
+void check_revert_is_safe(const ClusterView& cluster_view, const StoredListSummary& summary) {
+  assert(summary.old_list != nullptr);
+  const Routing& old_list = *summary.old_list;
+  const bool is_completed_on_some_server =
+      summary.lists_of_removed_servers.contains(old_list.text()) ||
+      std::any_of(cluster_view.server_views().begin(), cluster_view.server_views().end(),
+                  [&](const ServerView& view) {
+                    return view.stores_only_list(old_list) && view.metadata()->confirmed;
+                  });
+  if (!is_completed_on_some_server) return;
+  throw_if_any_problem(
       {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
                    "(memcachedlock servers move --to {})",
-                   from.text(), from.text())});
+                   old_list.text(), old_list.text())});
 }
 
-/// Checks that each server declared gone is in the old list and not in the new one. The coordinator
-/// writes nothing to such a server, so keys that the new list assigned to it could never be locked.
-void check_gone(const MembershipTracker& membership_tracker, const std::vector<ServerAddress>& gone,
-                const Routing* from, const Routing& to) {
+/// Checks that each server declared permanently down (--gone) is in the old list and not in the new
+/// one. The coordinator writes nothing to such a server, so keys that the new list assigned to it
+/// could never be locked.
+void check_gone_servers(const MembershipTracker& membership_tracker,
+                        const std::vector<ServerAddress>& gone_servers, const Routing* old_list,
+                        const Routing& new_list) {
   Problems problems;
-  for (const ServerAddress& address : gone) {
+  for (const ServerAddress& address : gone_servers) {
     const Server* const server = membership_tracker.known().find_server(address);
     const bool is_in_old_list =
-        server != nullptr && (from == nullptr || has_server(*from, *server));
-    if (!is_in_old_list || has_server(to, *server)) {
+        server != nullptr && (old_list == nullptr || has_server(*old_list, *server));
+    if (!is_in_old_list || has_server(new_list, *server)) {
       problems.push_back(fmt::format(
           "{} cannot be declared gone: it must be in the old list and not in the new one",
           address.to_string()));
     }
   }
-  refuse_if_any(problems);
+  throw_if_any_problem(problems);
 }
 
-MoveState::Next next_step(const Census& census, const Routing& to) {
+MoveState::Next next_step(const StoredListSummary& summary, const Routing& new_list) {
   // Ignore servers that are in neither list. An earlier change to the same list removed them, so
   // they say nothing about this one.
   const bool has_reached_last_step =
-      std::ranges::any_of(census.servers_with_new_list, [&](const Server* server) {
-        return census.from == nullptr || has_server(to, *server) ||
-               has_server(*census.from, *server);
+      std::ranges::any_of(summary.servers_with_new_list, [&](const Server* server) {
+        return summary.old_list == nullptr || has_server(new_list, *server) ||
+               has_server(*summary.old_list, *server);
       });
 
-  if (!census.any_confirmed) return MoveState::Next::first_list;
-  if (has_reached_last_step && census.is_complete) return MoveState::Next::nothing;
+  if (!summary.any_has_confirmed_list) return MoveState::Next::initial_list;
+  if (has_reached_last_step && summary.is_change_complete) return MoveState::Next::nothing;
 
-  // A server that stores only the old list may have granted leases since the wait, in which case
-  // the change must start over.
-  if (has_reached_last_step && !census.any_old) return MoveState::Next::finish;
-  if (census.from == nullptr) {
-    refuse_if_any(
+  // A server that stores only the old list may have granted new leases after the coordinator waited
+  // for the old ones to expire, so the change must then start over.
+  if (has_reached_last_step && !summary.any_has_only_old_list) return MoveState::Next::finish;
+  if (summary.old_list == nullptr) {
+    throw_if_any_problem(
         {"none of the reachable servers is in the current server list; pass the current list as "
          "--servers"});
   }
@@ -268,23 +284,26 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
 
 }  // namespace
 
-MoveState inspect_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
-                       const Routing& to, const std::vector<ServerAddress>& gone) {
-  check_all(membership_tracker, cluster_view, to);
+MoveState determine_move_state(MembershipTracker& membership_tracker,
+                               const ClusterView& cluster_view, const Routing& new_list,
+                               const std::vector<ServerAddress>& gone_servers) {
+  check_servers_can_take_part(membership_tracker, cluster_view, new_list);
 
   MoveState state;
-  for (const ServerView& view : cluster_view.all()) accumulate_state(state, view, to);
-  const Census census = take_census(membership_tracker, cluster_view, to);
-  state.from = census.from;
+  for (const ServerView& view : cluster_view.server_views())
+    add_server_to_state(state, view, new_list);
+  const StoredListSummary summary =
+      summarize_stored_lists(membership_tracker, cluster_view, new_list);
+  state.old_list = summary.old_list;
 
-  if (census.needs_revert) {
-    check_revert_is_safe(cluster_view, census);
+  if (summary.needs_revert) {
+    check_revert_is_safe(cluster_view, summary);
     state.next = MoveState::Next::revert;
     return state;
   }
 
-  check_gone(membership_tracker, gone, state.from, to);
-  state.next = next_step(census, to);
+  check_gone_servers(membership_tracker, gone_servers, state.old_list, new_list);
+  state.next = next_step(summary, new_list);
   return state;
 }
 

@@ -1,14 +1,16 @@
 // The writes that change the server list from OLD to NEW (PROTOCOL.md, "Rules of server list
 // changes").
 //
-// begin() writes `OLD>NEW` to all servers. From then on, a client locks a key on both of its home
-// servers. The coordinator waits until all leases granted under OLD alone have expired. is_begun()
-// then checks that no server has lost its metadata in the meantime, and finish() writes NEW to all
-// servers.
+// begin() writes both lists (`OLD>NEW`) to all servers. From then on, a client locks a key on two
+// servers: the one that OLD assigns it to, and the one that NEW assigns it to. The coordinator (the
+// process that runs the change) waits until all leases granted under OLD alone have expired.
+// are_both_lists_intact() then checks that no server has lost its metadata in the meantime, and
+// finish() writes NEW to all servers.
 //
-// A key that changes its home server gets its fencing tokens from a different server. To keep the
-// tokens increasing, begin() chooses a *floor* above the fencing epochs of all servers, and the new
-// home server's tokens start from there.
+// A key that moves gets its fencing tokens from a different server, and tokens are ordered first by
+// the issuing server's *fencing epoch*. To keep the tokens increasing, begin() chooses a *fencing
+// floor*, which is an epoch above those of all servers. The key's new server issues no token below
+// that floor.
 //
 // Each write is a `cas` or an `add`. If the metadata has changed or disappeared, the step returns
 // false, and the coordinator examines the servers again (move_state.ipp). A failed request throws
@@ -43,7 +45,7 @@ milliseconds longest_lease_of(const std::vector<ServerView*>& views) {
 }
 
 /// Returns ServerMetadata::floor if a change is in progress on the server, and 0 otherwise.
-std::uint64_t floor_of(const ServerView* view) {
+std::uint64_t stored_fencing_floor(const ServerView* view) {
   return view->metadata() != nullptr && view->metadata()->next ? view->metadata()->floor : 0;
 }
 
@@ -55,38 +57,41 @@ void throw_if_stopped(const std::stop_token& stop) {
   }
 }
 
-MoveSteps::MoveSteps(ClusterView& cluster_view, const MoveState& state, const Routing& to,
+MoveSteps::MoveSteps(ClusterView& cluster_view, const MoveState& state, const Routing& new_list,
                      std::stop_token stop)
     : cluster_view_(cluster_view),
-      from_(state.from),
-      to_(to),
+      old_list_(state.old_list),
+      new_list_(new_list),
       stop_(std::move(stop)),
       floor_(state.highest_fencing_epoch),
       longest_lease_(state.longest_lease) {}
 
 bool MoveSteps::begin() {
-  assert(from_ != nullptr);
-  const std::vector<ServerView*> views = in_write_order(from_);
+  assert(old_list_ != nullptr);
+  const std::vector<ServerView*> views = servers_in_write_order(old_list_);
   longest_lease_ = longest_lease_of(views);
-  floor_ = floor_above(views);
+  floor_ = compute_fencing_floor(views);
 
-  // If an earlier coordinator has reached all servers, keep its floor, because a new floor would
-  // restart its wait if it is still running. A new floor is needed only to remove the restart guard
-  // of an added server.
-  const std::uint64_t existing_floor = floor_of(views.front());
+  // If another coordinator has already written both lists to all servers, keep its fencing floor.
+  // That coordinator may still be waiting for old leases to expire, and a changed floor would make
+  // it start over. The exception is an added server whose restart guard must be removed, which is
+  // safe only if every coordinator does start over.
+  const std::uint64_t existing_floor = stored_fencing_floor(views.front());
   const bool has_begun = existing_floor != 0 && std::ranges::all_of(views, [&](const auto* view) {
-                           return floor_of(view) == existing_floor;
+                           return stored_fencing_floor(view) == existing_floor;
                          });
-  if (has_begun && !has_needless_guard(views)) {
+  if (has_begun && !added_server_has_restart_guard(views)) {
     floor_ = existing_floor;
   } else {
-    // Raise the fencing epochs before writing the lists. Recreated metadata gets the highest epoch
-    // plus 2, which is then above the floor even if no server stores the floor yet.
+    // Raise the fencing epochs before writing the lists. A client that recreates a restarted
+    // server's metadata uses the highest epoch of the other servers plus 2. With all epochs at
+    // `floor_ - 1`, the result is above the floor even if no server stores the floor yet.
     if (!raise_fencing_epochs(views, floor_ - 1) || !write_both_lists(views)) return false;
-    if (has_needless_guard(views)) return false;  // The next round removes the guard.
+    if (added_server_has_restart_guard(views)) return false;  // The next begin() removes it.
   }
 
-  for (const ServerView* view : views) ids_after_begin_[view->server] = view->metadata()->id;
+  for (const ServerView* view : views)
+    metadata_ids_after_begin_[view->server] = view->metadata()->id;
   longest_lease_ = longest_lease_of(views);
   share_highest_fencing_epoch(views);
   return true;
@@ -95,26 +100,27 @@ bool MoveSteps::begin() {
 /// A server that lost its metadata during the wait may have been given the old list again, and
 /// granted a lease that is still running. Storing both lists is therefore not enough: the metadata
 /// id must also be unchanged.
-bool MoveSteps::is_begun() {
-  assert(!ids_after_begin_.empty());
-  read_in_parallel(cluster_view_.all());
-  for (const ServerView& view : cluster_view_.all()) {
-    const auto known = ids_after_begin_.find(view.server);
-    if (known == ids_after_begin_.end()) continue;
+bool MoveSteps::are_both_lists_intact() {
+  assert(!metadata_ids_after_begin_.empty());
+  read_metadata_in_parallel(cluster_view_.server_views());
+  for (const ServerView& view : cluster_view_.server_views()) {
+    const auto id_after_begin = metadata_ids_after_begin_.find(view.server);
+    if (id_after_begin == metadata_ids_after_begin_.end()) continue;
     if (!view.error.empty()) throw Unavailable(view.error, {}, view.server->name());
-    if (!has_both_lists(view) || view.metadata()->id != known->second) return false;
+    if (!has_both_lists(view) || view.metadata()->id != id_after_begin->second) return false;
   }
   return true;
 }
 
 /// Removed servers also get the new list, so that they reject clients that still use the old one.
-/// If this coordinator skipped begin(), `floor_` is the highest fencing epoch or floor on any
-/// server, so it is at least the earlier coordinator's floor.
+/// If this run resumes an interrupted change and has skipped begin(), `floor_` is the highest
+/// fencing epoch or floor on any server, so it is at least the floor that the interrupted run
+/// chose.
 bool MoveSteps::finish() {
   const auto has_new_list = [&](const ServerView& view) {
-    return view.has_only(to_) && view.metadata()->confirmed;
+    return view.stores_only_list(new_list_) && view.metadata()->confirmed;
   };
-  const std::vector<ServerView*> views = in_write_order(from_);
+  const std::vector<ServerView*> views = servers_in_write_order(old_list_);
   for (ServerView* view : views) {
     throw_if_stopped(stop_);
     if (has_new_list(*view)) continue;
@@ -126,77 +132,83 @@ bool MoveSteps::finish() {
 }
 
 bool MoveSteps::revert() {
-  const std::vector<ServerView*> views = in_write_order(&to_);
+  const std::vector<ServerView*> views = servers_in_write_order(&new_list_);
   for (ServerView* view : views) {
     throw_if_stopped(stop_);
-    const bool is_unused = view->metadata() == nullptr && !has_server(to_, *view->server);
-    if (view->has_only(to_) || is_unused) continue;
+    const bool is_unused = view->metadata() == nullptr && !has_server(new_list_, *view->server);
+    if (view->stores_only_list(new_list_) || is_unused) continue;
 
-    // This server stores only the other list, so locks may be held under that list. Either another
-    // coordinator has reached its last step, or a client is restoring the metadata. The next round
-    // determines which.
+    // If this server stores only the list that the unfinished change leads to, locks may be held
+    // under that list alone, so reverting is unsafe. Either another coordinator is finishing that
+    // change, or a client is recreating the metadata. Return false so that the caller reads all
+    // servers again and finds out which.
     if (view->metadata() != nullptr && !view->metadata()->next) return false;
     // Use a fencing epoch above all tokens that were issued during the change.
     write_new_list(*view, std::min(floor_ + 1, ServerMetadata::max_fencing_epoch));
-    if (!view->has_only(to_)) return false;
+    if (!view->stores_only_list(new_list_)) return false;
   }
   share_highest_fencing_epoch(views);
   return true;
 }
 
-/// Returns the servers to write to, without duplicates, sorted by name with those of the list `old`
-/// first. This fixed order ensures that one of two concurrent changes is rejected before it writes
-/// anything, even if one of them is a revert.
-std::vector<ServerView*> MoveSteps::in_write_order(const Routing* old) const {
+/// Returns the servers to write to, without duplicates, sorted by name with those of the list
+/// `first_list` first. Two concurrent changes therefore write to the same server first, where one
+/// of them loses the compare-and-swap before it has changed anything. That also holds if one of
+/// them is a revert.
+std::vector<ServerView*> MoveSteps::servers_in_write_order(const Routing* first_list) const {
   const auto is_in = [](const Routing* list, const ServerView& view) {
     return list != nullptr && has_server(*list, *view.server);
   };
   std::vector<ServerView*> views;
-  for (ServerView& view : cluster_view_.all()) {
-    if (!view.gone && (is_in(&to_, view) || is_in(from_, view))) views.push_back(&view);
+  for (ServerView& view : cluster_view_.server_views()) {
+    if (!view.is_declared_gone && (is_in(&new_list_, view) || is_in(old_list_, view)))
+      views.push_back(&view);
   }
 
   std::sort(views.begin(), views.end(), [&](const ServerView* view, const ServerView* other) {
-    const bool is_old = is_in(old, *view);
-    if (is_old != is_in(old, *other)) return is_old;
+    const bool is_in_first_list = is_in(first_list, *view);
+    if (is_in_first_list != is_in(first_list, *other)) return is_in_first_list;
     return view->server->name() < other->server->name();
   });
 
   // A server may be in the lists under several names.
   std::vector<ServerView*> result;
   for (ServerView* view : views) {
-    const bool is_known = std::ranges::any_of(
+    const bool is_duplicate = std::ranges::any_of(
         result, [&](const ServerView* other) { return is_same_server(*view, *other); });
-    if (!is_known) result.push_back(view);
+    if (!is_duplicate) result.push_back(view);
   }
   return result;
 }
 
 /// Returns a fencing epoch higher than that of any token issued so far.
-std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& views) const {
-  std::uint64_t highest = 0;
+std::uint64_t MoveSteps::compute_fencing_floor(const std::vector<ServerView*>& views) const {
+  std::uint64_t highest_epoch = 0;
   for (const ServerView* view : views) {
     if (view->metadata() != nullptr)
-      highest = std::max({highest, view->metadata()->fencing_epoch, view->metadata()->floor});
+      highest_epoch =
+          std::max({highest_epoch, view->metadata()->fencing_epoch, view->metadata()->floor});
   }
 
-  // The fencing epoch of a server that is gone, or was restarted or flushed, cannot be read. It
-  // cannot have exceeded that server's clock, so use the current time plus a margin as an upper
-  // bound.
+  // The fencing epoch of a server that is permanently down, or was restarted or flushed, cannot be
+  // read. Epochs are derived from the time, so it cannot have exceeded that server's clock, so use
+  // the current time plus a margin as an upper bound.
   constexpr std::chrono::seconds max_clock_skew{10};
   constexpr std::chrono::seconds clock_resolution{1};
-  const bool any_gone = std::ranges::any_of(cluster_view_.all(), &ServerView::gone);
+  const bool any_gone =
+      std::ranges::any_of(cluster_view_.server_views(), &ServerView::is_declared_gone);
   for (const ServerView* view : views) {
-    const bool is_lost = view->metadata() == nullptr && has_server(*from_, *view->server);
-    if (!any_gone && !is_lost) continue;
-    const auto read = [&](Connection& connection) {
+    const bool has_lost_metadata =
+        view->metadata() == nullptr && has_server(*old_list_, *view->server);
+    if (!any_gone && !has_lost_metadata) continue;
+    const auto read_clock = [&](Connection& connection) {
       return view->server->clock_reader().read(connection);
     };
-    const auto time = view->server->execute({}, read).time +
-                      (is_lost ? clock_resolution : max_clock_skew).count();
-    highest = std::max(highest, ClockReading{.time = time}.incarnation());
+    const auto time = view->server->execute({}, read_clock).time +
+                      (has_lost_metadata ? clock_resolution : max_clock_skew).count();
+    highest_epoch = std::max(highest_epoch, ClockReading{.time = time}.incarnation());
   }
-  return std::min(highest, ServerMetadata::max_fencing_epoch - 1) + 1;
+  return std::min(highest_epoch, ServerMetadata::max_fencing_epoch - 1) + 1;
 }
 
 /// Raises the fencing epoch on all servers, because a client that recreates lost metadata derives
@@ -214,9 +226,9 @@ bool MoveSteps::raise_fencing_epochs(const std::vector<ServerView*>& views,
   return true;
 }
 
-/// Copies the highest fencing epoch to all servers if it is above the floor, as it is after this
-/// coordinator has recreated a server's metadata. The other servers must remember that epoch,
-/// because the metadata may be lost again.
+/// Copies the highest fencing epoch to all servers if it is above the fencing floor, which happens
+/// when this coordinator has recreated a server's metadata. If that server is restarted again, its
+/// next epoch is derived from the other servers, and must be higher still.
 void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& views) const {
   std::uint64_t highest = 0;
   for (const ServerView* view : views) {
@@ -230,38 +242,41 @@ void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& view
   }
 }
 
-/// Writes both lists to all servers. False if another client has written meanwhile, or if two
-/// addresses turn out to be one server.
+/// Writes both lists to all servers. Returns false if another client has written concurrently, or
+/// if two addresses turn out to be one server.
 bool MoveSteps::write_both_lists(const std::vector<ServerView*>& views) const {
-  const bool has_begun = std::any_of(views.begin(), views.end(),
-                                     [](const ServerView* view) { return floor_of(view) != 0; });
+  const bool has_begun = std::any_of(views.begin(), views.end(), [](const ServerView* view) {
+    return stored_fencing_floor(view) != 0;
+  });
   for (auto position = views.begin(); position != views.end(); ++position) {
     ServerView& view = **position;
     throw_if_stopped(stop_);
 
-    const bool is_added = !has_server(*from_, *view.server);
+    const bool is_added = !has_server(*old_list_, *view.server);
     // A server that has never been used has no earlier leases, unless the change has already begun.
-    const bool is_new = is_added && view.metadata() == nullptr && !has_begun;
-    // An added server may have lost leases before its metadata was created, but those locks are
-    // also held on the old servers. The leases expire before the change completes, because the new
-    // floor restarts the wait of every coordinator.
-    const bool needs_no_guard = is_new || (is_added && view.metadata() != nullptr);
+    const bool is_never_used = is_added && view.metadata() == nullptr && !has_begun;
+    // An added server needs no restart guard (the wait for leases lost in a restart), because any
+    // lock that it lost is also held on a server of the old list. Those leases expire before the
+    // change completes, because writing a new fencing floor makes every coordinator start its wait
+    // over.
+    const bool needs_no_restart_guard = is_never_used || (is_added && view.metadata() != nullptr);
 
     view.write([&](const ClockReading& reading, std::int64_t created_at) {
-      ServerMetadata metadata = metadata_of(view, reading, created_at);
-      if (is_new) metadata.fencing_epoch = floor_;
-      // Zero opens the restart guard for clients that have seen no earlier cache generation.
-      if (needs_no_guard) metadata.created_at = 0;
+      ServerMetadata metadata = existing_or_new_metadata(view, reading, created_at);
+      if (is_never_used) metadata.fencing_epoch = floor_;
+      // A creation time of 0 disables the restart guard, except for clients that used this server
+      // before its last restart or flush.
+      if (needs_no_restart_guard) metadata.created_at = 0;
       metadata.confirmed = true;
-      metadata.list = cluster_view_.with_self(*from_, view);
-      metadata.next = cluster_view_.with_self(to_, view);
+      metadata.list = cluster_view_.list_with_self_marked(*old_list_, view);
+      metadata.next = cluster_view_.list_with_self_marked(new_list_, view);
       metadata.floor = floor_;
       return std::optional(metadata);
     });
     if (!has_both_lists(view)) return false;
 
-    // Two names for the same server can be detected only once it has metadata. The `self` marks
-    // must then be rewritten in another round.
+    // Two names for the same server can be detected only once it has metadata. The stored lists may
+    // then mark the wrong entry as the server itself, so return false to have them written again.
     if (std::any_of(views.begin(), position,
                     [&](const ServerView* other) { return is_same_server(*other, view); })) {
       return false;
@@ -270,28 +285,29 @@ bool MoveSteps::write_both_lists(const std::vector<ServerView*>& views) const {
   return true;
 }
 
-/// Returns whether an added server has a restart guard. That happens if a client created the
-/// server's metadata before the coordinator did, for example after a restart.
-bool MoveSteps::has_needless_guard(const std::vector<ServerView*>& views) const {
+/// Returns whether a server that this change adds has a restart guard, which would delay locks
+/// needlessly. That happens if a client created the server's metadata before the coordinator did,
+/// for example after a restart.
+bool MoveSteps::added_server_has_restart_guard(const std::vector<ServerView*>& views) const {
   return std::any_of(views.begin(), views.end(), [&](const ServerView* view) {
-    return !has_server(*from_, *view->server) && view->metadata()->created_at != 0;
+    return !has_server(*old_list_, *view->server) && view->metadata()->created_at != 0;
   });
 }
 
-/// Returns whether the server stores both lists and the floor of this change.
+/// Returns whether the server stores both lists and the fencing floor of this change.
 bool MoveSteps::has_both_lists(const ServerView& view) const {
   const ServerMetadata* const metadata = view.metadata();
   return metadata != nullptr && metadata->next && metadata->floor == floor_ &&
-         metadata->next->text == to_.text() && metadata->list.text == from_->text();
+         metadata->next->text == new_list_.text() && metadata->list.text == old_list_->text();
 }
 
 /// Writes the new list alone, with a fencing epoch of at least `min_fencing_epoch`.
 void MoveSteps::write_new_list(ServerView& view, std::uint64_t min_fencing_epoch) const {
   view.write([&](const ClockReading& reading, std::int64_t created_at) {
-    ServerMetadata metadata = metadata_of(view, reading, created_at);
+    ServerMetadata metadata = existing_or_new_metadata(view, reading, created_at);
     metadata.fencing_epoch = std::max({metadata.fencing_epoch, metadata.floor, min_fencing_epoch});
     metadata.confirmed = true;
-    metadata.list = cluster_view_.with_self(to_, view);
+    metadata.list = cluster_view_.list_with_self_marked(new_list_, view);
     metadata.next.reset();
     metadata.floor = 0;
     return std::optional(metadata);
@@ -299,26 +315,27 @@ void MoveSteps::write_new_list(ServerView& view, std::uint64_t min_fencing_epoch
 }
 
 /// Returns the metadata that was read, or new metadata if the server has none.
-ServerMetadata MoveSteps::metadata_of(const ServerView& view, const ClockReading& reading,
-                                      std::int64_t created_at) const {
+ServerMetadata MoveSteps::existing_or_new_metadata(const ServerView& view,
+                                                   const ClockReading& reading,
+                                                   std::int64_t created_at) const {
   if (view.metadata() != nullptr) return *view.metadata();
   return view.server->restart_tracker().make_metadata(longest_lease_, reading, created_at, floor_);
 }
 
-void write_initial_list(ClusterView& cluster_view, const Routing& to,
+void write_initial_list(ClusterView& cluster_view, const Routing& new_list,
                         const ClientOptions& options) {
-  // Overwrite unconfirmed lists too, even on servers outside `to`, because a client may be about to
-  // confirm a different initial list there.
-  for (ServerView& view : cluster_view.all()) {
+  // Overwrite unconfirmed lists too, even on servers outside `new_list`, because a client may be
+  // about to confirm a different initial list there.
+  for (ServerView& view : cluster_view.server_views()) {
     const auto is_unconfirmed = [&] {
       return view.metadata() != nullptr && !view.metadata()->confirmed;
     };
-    if (!is_unconfirmed() || view.metadata()->list.text == to.text()) continue;
+    if (!is_unconfirmed() || view.metadata()->list.text == new_list.text()) continue;
 
     ServerMetadata metadata = *view.metadata();
-    metadata.list = cluster_view.with_self(to, view);
+    metadata.list = cluster_view.list_with_self_marked(new_list, view);
     view.write([&](const ClockReading&, std::int64_t) { return std::optional(metadata); });
-    if (!is_unconfirmed() || view.metadata()->list.text != to.text()) {
+    if (!is_unconfirmed() || view.metadata()->list.text != new_list.text()) {
       throw Unavailable(
           fmt::format("the server list of {} was changed concurrently; run the move again",
                       view.server->name()),
@@ -326,14 +343,15 @@ void write_initial_list(ClusterView& cluster_view, const Routing& to,
     }
   }
 
-  // The rest is an ordinary bootstrap. It returns silently if another client interferes, so verify
-  // the result.
-  MembershipTracker fresh(to.text(), options);
-  bootstrap_metadata(fresh, *fresh.configured().servers().front(), placeholder_key(),
-                     milliseconds(1));
-  in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
-    const auto versioned = read_metadata(*server, {}).metadata;
-    if (!is_confirmed(versioned) || versioned->parsed->list.text != to.text()) {
+  // Create the remaining metadata as a client does on first use. bootstrap_metadata() reports no
+  // error if another client interferes, so verify the result.
+  MembershipTracker new_list_tracker(new_list.text(), options);
+  bootstrap_metadata(new_list_tracker, *new_list_tracker.configured().servers().front(),
+                     placeholder_key(), milliseconds(1));
+  in_parallel_or_throw(new_list_tracker.configured().servers(), [&](Server* server) {
+    const auto versioned_metadata = read_metadata(*server, {}).metadata;
+    if (!is_confirmed(versioned_metadata) ||
+        versioned_metadata->parsed->list.text != new_list.text()) {
       throw Unavailable(
           fmt::format("the server list of {} was changed concurrently", server->name()), {},
           server->name());

@@ -10,14 +10,14 @@ struct ErrorStatus {
   const char* text;
 };
 constexpr ErrorStatus not_found{0x01, "Not found"};
-constexpr ErrorStatus exists{0x02, "Data exists for key."};
+constexpr ErrorStatus key_exists{0x02, "Data exists for key."};
 constexpr ErrorStatus not_stored{0x05, "Not stored."};
 constexpr ErrorStatus unknown_command{0x81, "Unknown command"};
 
 /// Executes one binary protocol request and appends its responses to the output.
-class Exchange {
+class RequestHandler {
  public:
-  Exchange(Store& store, Packet request, std::string& output)
+  RequestHandler(Store& store, Packet request, std::string& output)
       : store_(store), request_(std::move(request)), output_(output) {}
 
   ExecutedCommand execute() {
@@ -27,7 +27,7 @@ class Exchange {
         return write(Verb::set, "set", not_stored);
       case Opcode::add:
       case Opcode::add_quiet:
-        return write(Verb::add, "add", exists);
+        return write(Verb::add, "add", key_exists);
       case Opcode::replace:
       case Opcode::replace_quiet:
         return write(Verb::replace, "replace", not_found);
@@ -92,7 +92,7 @@ class Exchange {
 
   /// Executes a storage command. A request with a nonzero CAS ID is treated as `cas`, regardless of
   /// its opcode.
-  ExecutedCommand write(Verb verb, const char* name, ErrorStatus if_not_stored) {
+  ExecutedCommand write(Verb verb, const char* command_name, ErrorStatus error_if_not_stored) {
     const bool is_cas = request_.cas != 0;
     // The extras contain the flags in the upper 32 bits and the expiry in the lower 32 bits.
     const std::uint64_t extras = from_big_endian(request_.extras);
@@ -101,10 +101,10 @@ class Exchange {
                       static_cast<std::uint32_t>(extras >> 32U), static_cast<std::uint32_t>(extras),
                       request_.cas});
     if (result == StoreResult::stored && !is_quiet()) respond({.cas = store_.last_cas()});
-    if (result == StoreResult::not_stored) respond_with_error(if_not_stored);
-    if (result == StoreResult::exists) respond_with_error(exists);
+    if (result == StoreResult::not_stored) respond_with_error(error_if_not_stored);
+    if (result == StoreResult::exists) respond_with_error(key_exists);
     if (result == StoreResult::not_found) respond_with_error(not_found);
-    return {is_cas ? "cas" : name, request_.key, to_string(result)};
+    return {is_cas ? "cas" : command_name, request_.key, to_string(result)};
   }
 
   Store& store_;
@@ -118,7 +118,7 @@ std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
                                               std::string& output) {
   std::optional<Packet> request = Packet::take(input);
   if (!request) return std::nullopt;
-  return Exchange(store, *std::move(request), output).execute();
+  return RequestHandler(store, *std::move(request), output).execute();
 }
 
 }  // namespace memcachedlock::model

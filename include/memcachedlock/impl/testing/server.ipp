@@ -39,19 +39,19 @@ std::string make_private_directory() {
   return path;
 }
 
-/// If the command stored server metadata, backdates its creation time to 1970, so that every
-/// restart guard has already expired. This is safe only in the first incarnation, because no
-/// earlier lease can exist.
+/// If the command stored server metadata, backdates its creation time to 1970, so that clients do
+/// not wait for leases from before a restart to expire (the restart guard). This is safe only
+/// before the test server's first restart, because no earlier lease can exist then.
 void backdate_metadata(model::Store& store, const model::ExecutedCommand& command) {
   model::Item* const stored = command.result.empty() ? nullptr : store.peek(command.key);
-  auto item = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
-  if (!item) return;
-  item->created_at = 0;
-  stored->value = item->encode();
+  auto metadata = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
+  if (!metadata) return;
+  metadata->created_at = 0;
+  stored->value = metadata->encode();
 }
 
-/// Appends a removal op for each holder in the key's record. Returns whether there were any
-/// holders.
+/// Removes all holders of the lock by appending a removal operation for each to the key's record.
+/// Returns whether there were any holders.
 bool remove_all_holders(model::Store& store, const Key& key) {
   const model::Item* const item = store.peek(key.item());
   const auto record = item != nullptr ? detail::Record::parse(item->value) : std::nullopt;
@@ -71,65 +71,67 @@ class Server::State {
  public:
   State() = default;
   ~State() {
-    running.reset();
+    socket_server.reset();
     rmdir(directory.c_str());
   }
   State(const State&) = delete;
   State& operator=(const State&) = delete;
 
-  [[nodiscard]] bool is_inherited() const { return generation != detail::process_generation(); }
+  [[nodiscard]] bool is_in_forked_child() const {
+    return creator_process_generation != detail::process_generation();
+  }
   [[nodiscard]] std::unique_lock<std::mutex> lock() {
-    if (!is_inherited()) return std::unique_lock(mutex);
+    if (!is_in_forked_child()) return std::unique_lock(mutex);
     throw std::system_error(std::make_error_code(std::errc::operation_not_permitted),
                             "memcachedlock: a forked child cannot control a testing::Server");
   }
 
-  /// Starts a new incarnation. Among servers that start within the same second, fencing tokens are
-  /// ordered by memcached's PID. Using the current microsecond as the PID therefore keeps the
-  /// tokens increasing from one test to the next, even across processes.
+  /// Starts or restarts the server with an empty store. Among servers that start within the same
+  /// second, fencing tokens are ordered by memcached's PID. Using the current microsecond as the
+  /// PID therefore keeps the tokens increasing from one test to the next, even across processes.
   void start() {
-    running.reset();
+    socket_server.reset();
     constexpr std::chrono::seconds second{1};
     const auto now = std::chrono::system_clock::now().time_since_epoch();
     model::StartupConfig startup{
         .pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
         .time = now / second};
     if (std::exchange(has_started, true)) {
-      running.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
+      socket_server.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
-      constexpr int age_past_restart_pause = 60;
-      startup.age = age_past_restart_pause;
-      running.emplace(address, startup, backdate_metadata);
+      constexpr int initial_uptime_seconds = 60;
+      startup.age = initial_uptime_seconds;
+      socket_server.emplace(address, startup, backdate_metadata);
     }
     resume();
   }
-  /// Resumes the server and closes its circuit breakers, so that the test's next call reaches the
-  /// server without waiting for a successful probe.
+  /// Resumes the server and resets the circuit breakers that clients keep for it, so that the
+  /// test's next call reaches the server without waiting for a successful probe.
   void resume() {
-    running->resume();
+    socket_server->resume();
     detail::CircuitBreaker(address).close_all();
   }
 
   const std::string directory = make_private_directory();
   const std::string address = directory + "/socket";
-  const unsigned generation = detail::process_generation();
+  const unsigned creator_process_generation = detail::process_generation();
   std::mutex mutex;
-  bool has_started = false;  // `mutex` guards this member and `running`
-  std::optional<model::SocketServer> running;
+  bool has_started = false;  // `mutex` guards this member and `socket_server`
+  std::optional<model::SocketServer> socket_server;
 };
 
 Server::Server() : state_(std::make_unique<State>()) { state_->start(); }
 
 Server::~Server() {
   // In a forked child, leak the state, because the thread and the socket belong to the parent.
-  if (state_->is_inherited()) std::ignore = state_.release();
+  if (state_->is_in_forked_child()) std::ignore = state_.release();
 }
 
 const std::string& Server::address() const noexcept { return state_->address; }
 
 void Server::stop() {
   const auto guard = state_->lock();
-  state_->running.reset();
+  state_->socket_server.reset();
 }
 
 void Server::restart() {
@@ -139,24 +141,24 @@ void Server::restart() {
 
 void Server::pause() {
   const auto guard = state_->lock();
-  if (state_->running) state_->running->pause();
+  if (state_->socket_server) state_->socket_server->pause();
 }
 
 void Server::resume() {
   const auto guard = state_->lock();
-  if (state_->running) state_->resume();
+  if (state_->socket_server) state_->resume();
 }
 
 bool Server::take_away(std::string_view key, std::string_view scope, std::string_view prefix) {
-  const Key name(prefix, scope, key);
+  const Key lock_key(prefix, scope, key);
   const auto guard = state_->lock();
-  if (!state_->running) return false;
-  model::SocketServer& server = *state_->running;
+  if (!state_->socket_server) return false;
+  model::SocketServer& server = *state_->socket_server;
   const bool was_paused = server.is_paused();
   server.pause();
-  bool was_held = remove_all_holders(server.store(), name);
+  bool was_held = remove_all_holders(server.store(), lock_key);
   for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
-    was_held = remove_all_holders(server.store(), name.copy(prefix, number)) || was_held;
+    was_held = remove_all_holders(server.store(), lock_key.copy(prefix, number)) || was_held;
   }
   if (!was_paused) server.resume();
   return was_held;

@@ -12,7 +12,8 @@ class Session {
   explicit Session(Store& store) : store_(store) {}
 
   void receive(std::string_view bytes) {
-    if (advance_ == nullptr) advance_ = bytes.starts_with('\x80') ? advance_binary : advance_text;
+    if (protocol_handler_ == nullptr)
+      protocol_handler_ = bytes.starts_with('\x80') ? advance_binary : advance_text;
     input_ += bytes;
   }
 
@@ -20,7 +21,7 @@ class Session {
   /// needed or the client has quit.
   std::optional<ExecutedCommand> advance() {
     if (has_quit_) return std::nullopt;
-    std::optional<ExecutedCommand> executed = advance_(store_, input_, output_);
+    std::optional<ExecutedCommand> executed = protocol_handler_(store_, input_, output_);
     has_quit_ = executed && executed->command == "quit";
     return executed;
   }
@@ -39,7 +40,7 @@ class Session {
  private:
   Store& store_;
   // The protocol handler, text or binary, which is selected by the first byte received.
-  decltype(&advance_text) advance_ = nullptr;
+  decltype(&advance_text) protocol_handler_ = nullptr;
   std::string input_;
   std::string output_;
   bool has_quit_ = false;

@@ -1,4 +1,5 @@
-// SocketServer: serves one incarnation of the memcached model on a Unix socket.
+// SocketServer: serves the in-memory model of memcached on a Unix socket. A restart is simulated by
+// replacing this object.
 #pragma once
 
 #include <chrono>
@@ -17,10 +18,10 @@ namespace memcachedlock::model {
 class SocketServer {
  public:
   /// Called in the server's thread after each command, before the response is sent.
-  using Hook = std::function<void(Store&, const ExecutedCommand&)>;
+  using CommandHook = std::function<void(Store&, const ExecutedCommand&)>;
 
   /// Listens on `path`. The server starts paused, and serves no requests until resume() is called.
-  SocketServer(std::string path, StartupConfig startup, Hook after_command);
+  SocketServer(std::string path, StartupConfig startup, CommandHook after_command);
   ~SocketServer();
   SocketServer(const SocketServer&) = delete;
   SocketServer& operator=(const SocketServer&) = delete;
@@ -41,7 +42,7 @@ class SocketServer {
 
     detail::Descriptor socket;
     Session session;
-    std::string unsent;
+    std::string unsent_output;
   };
 
   void serve(const std::stop_token& stop);
@@ -50,10 +51,10 @@ class SocketServer {
   bool serve(Connection& connection);
 
   const std::string path_;
-  const Hook after_command_;
+  const CommandHook after_command_;
   const std::chrono::steady_clock::time_point started_ = std::chrono::steady_clock::now();
   Store store_;
-  const detail::Descriptor wake_up_;
+  const detail::Descriptor stop_event_fd_;
   const detail::Descriptor listener_;
   std::list<Connection> connections_;
   std::jthread thread_;

@@ -18,7 +18,7 @@ namespace memcachedlock::model {
 
 namespace {
 
-int checked(int result) {
+int throw_if_failed(int result) {
   if (result >= 0) return result;
   throw std::system_error(errno, std::generic_category(), "memcachedlock::testing::Server");
 }
@@ -27,17 +27,18 @@ constexpr int socket_flags = SOCK_NONBLOCK | SOCK_CLOEXEC;
 
 }  // namespace
 
-SocketServer::SocketServer(std::string path, StartupConfig startup, Hook after_command)
+SocketServer::SocketServer(std::string path, StartupConfig startup, CommandHook after_command)
     : path_(std::move(path)),
       after_command_(std::move(after_command)),
       store_(startup),
-      wake_up_(checked(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))),
-      listener_(checked(socket(AF_UNIX, SOCK_STREAM | socket_flags, 0))) {
+      stop_event_fd_(throw_if_failed(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))),
+      listener_(throw_if_failed(socket(AF_UNIX, SOCK_STREAM | socket_flags, 0))) {
   sockaddr_un address{};
   address.sun_family = AF_UNIX;
   path_.copy(address.sun_path, sizeof address.sun_path - 1);
-  checked(bind(listener_.get(), reinterpret_cast<const sockaddr*>(&address), sizeof address));
-  checked(listen(listener_.get(), SOMAXCONN));
+  throw_if_failed(
+      bind(listener_.get(), reinterpret_cast<const sockaddr*>(&address), sizeof address));
+  throw_if_failed(listen(listener_.get(), SOMAXCONN));
 }
 
 SocketServer::~SocketServer() { unlink(path_.c_str()); }
@@ -61,21 +62,22 @@ Store& SocketServer::store() {
 
 void SocketServer::serve(const std::stop_token& stop) {
   eventfd_t stale_wakeups = 0;
-  eventfd_read(wake_up_.get(), &stale_wakeups);
-  const std::stop_callback wake(stop, [&] { eventfd_write(wake_up_.get(), 1); });
+  eventfd_read(stop_event_fd_.get(), &stale_wakeups);
+  const std::stop_callback wake_on_stop(stop, [&] { eventfd_write(stop_event_fd_.get(), 1); });
   while (!stop.stop_requested()) {
-    std::vector<pollfd> watched;
+    std::vector<pollfd> poll_fds;
     for (const Connection& connection : connections_) {
-      const short events = connection.unsent.empty() ? POLLIN : POLLIN | POLLOUT;
-      watched.push_back({connection.socket.get(), events, 0});
+      const short events = connection.unsent_output.empty() ? POLLIN : POLLIN | POLLOUT;
+      poll_fds.push_back({connection.socket.get(), events, 0});
     }
-    watched.push_back({wake_up_.get(), POLLIN, 0});
-    watched.push_back({listener_.get(), POLLIN, 0});
-    if (poll(watched.data(), watched.size(), -1) < 0) continue;
-    auto result = watched.begin();
-    connections_.remove_if(
-        [&](Connection& connection) { return (result++)->revents != 0 && !serve(connection); });
-    if (watched.back().revents == 0) continue;
+    poll_fds.push_back({stop_event_fd_.get(), POLLIN, 0});
+    poll_fds.push_back({listener_.get(), POLLIN, 0});
+    if (poll(poll_fds.data(), poll_fds.size(), -1) < 0) continue;
+    auto next_poll_fd = poll_fds.begin();
+    connections_.remove_if([&](Connection& connection) {
+      return (next_poll_fd++)->revents != 0 && !serve(connection);
+    });
+    if (poll_fds.back().revents == 0) continue;
     const int accepted_fd = accept4(listener_.get(), nullptr, nullptr, socket_flags);
     if (accepted_fd < 0) continue;
     connections_.emplace_back(accepted_fd, store_);
@@ -94,13 +96,13 @@ bool SocketServer::serve(Connection& connection) {
     Store& items = store();
     connection.session.receive(bytes);
     while (const auto executed = connection.session.advance()) after_command_(items, *executed);
-    connection.unsent += connection.session.take_output();
+    connection.unsent_output += connection.session.take_output();
   }
   // A failed send() is ignored, so that the next iteration still reads the remaining commands of a
   // client that has disconnected.
-  const ssize_t sent = send(connection.socket.get(), connection.unsent.data(),
-                            connection.unsent.size(), MSG_NOSIGNAL);
-  if (sent > 0) connection.unsent.erase(0, static_cast<std::size_t>(sent));
+  const ssize_t sent = send(connection.socket.get(), connection.unsent_output.data(),
+                            connection.unsent_output.size(), MSG_NOSIGNAL);
+  if (sent > 0) connection.unsent_output.erase(0, static_cast<std::size_t>(sent));
   return !connection.session.has_quit();
 }
 

@@ -56,8 +56,9 @@ class Store {
   void count(const std::string& counter) { ++counters_.at(counter); }
   void reset_statistics();
   void hide_settings() { shows_settings_ = false; }
-  /// Returns the response to `stats WHICH`. An empty result means that the command is rejected.
-  [[nodiscard]] std::map<std::string, std::string> statistics(std::string_view which = {}) const;
+  /// Returns the response to `stats GROUP`. An empty result means that the command is rejected.
+  [[nodiscard]] std::map<std::string, std::string> statistics(
+      std::string_view stats_group = {}) const;
   [[nodiscard]] std::uint64_t last_cas() const { return last_cas_; }
 
  private:
@@ -68,7 +69,7 @@ class Store {
   std::uint64_t last_cas_;
   // The `oldest` field of `stats settings`: the second before the last flush, on memcached's
   // internal clock, which starts 60 s ahead of the uptime. It is 0 if there has been no flush.
-  std::int64_t oldest_ = 0;
+  std::int64_t last_flush_time_ = 0;
   bool shows_settings_ = true;
   std::map<std::string, Item> items_;
   std::map<std::string, std::uint64_t> counters_;

@@ -62,7 +62,7 @@ bool Store::remove(const std::string& key) {
 
 void Store::flush() {
   count("cmd_flush");
-  oldest_ = uptime() + 59;
+  last_flush_time_ = uptime() + 59;
   items_.clear();
 }
 
@@ -75,9 +75,10 @@ std::int64_t Store::uptime() const {
   return initial_uptime + startup_.age + time_ - startup_.time;
 }
 
-std::map<std::string, std::string> Store::statistics(std::string_view which) const {
-  if (which == "settings" && shows_settings_) return {{"oldest", std::to_string(oldest_)}};
-  if (!which.empty()) return {};
+std::map<std::string, std::string> Store::statistics(std::string_view stats_group) const {
+  if (stats_group == "settings" && shows_settings_)
+    return {{"oldest", std::to_string(last_flush_time_)}};
+  if (!stats_group.empty()) return {};
   std::map<std::string, std::string> stats{{"pid", std::to_string(startup_.pid)},
                                            {"time", std::to_string(time_)},
                                            {"uptime", std::to_string(uptime())},

@@ -40,7 +40,7 @@ std::optional<Verb> verb_of(const Words& words) {
   return std::nullopt;
 }
 
-std::string value_lines(Store& store, const std::string& key, bool with_cas) {
+std::string format_value_response(Store& store, const std::string& key, bool with_cas) {
   const Item* const item = store.get(key);
   if (item == nullptr) return {};
   return "VALUE " + key + ' ' + std::to_string(item->flags) + ' ' +
@@ -48,13 +48,13 @@ std::string value_lines(Store& store, const std::string& key, bool with_cas) {
          "\r\n" + item->value + "\r\n";
 }
 
-std::string respond_to_stats(Store& store, std::string_view which) {
-  if (which == "reset") {
+std::string respond_to_stats(Store& store, std::string_view stats_group) {
+  if (stats_group == "reset") {
     store.reset_statistics();
     return "RESET\r\n";
   }
   std::string lines;
-  for (const auto& [name, value] : store.statistics(which)) {
+  for (const auto& [name, value] : store.statistics(stats_group)) {
     lines.append("STAT ").append(name).append(" ").append(value).append("\r\n");
   }
   return lines.empty() ? "ERROR\r\n" : lines + "END\r\n";
@@ -80,15 +80,15 @@ std::string respond_to(Store& store, const Words& words) {
 }  // namespace
 
 std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output) {
-  const std::size_t line = input.find("\r\n");
-  if (line == std::string::npos) return std::nullopt;
-  Words words = words_of({input.data(), line});
+  const std::size_t line_length = input.find("\r\n");
+  if (line_length == std::string::npos) return std::nullopt;
+  Words words = words_of({input.data(), line_length});
   ExecutedCommand executed{std::string(words.empty() ? "" : words[0]),
                            std::string(words.size() < 2 ? "" : words[1])};
-  std::size_t consumed = line + 2;
+  std::size_t consumed = line_length + 2;
 
   if ((executed.command == "get" || executed.command == "gets") && words.size() >= 2) {
-    output += value_lines(store, executed.key, executed.command == "gets");
+    output += format_value_response(store, executed.key, executed.command == "gets");
     if (words.size() == 2) {
       output += "END\r\n";
       input.erase(0, consumed);
