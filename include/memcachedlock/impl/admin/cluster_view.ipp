@@ -57,7 +57,7 @@ ClusterView::ClusterView(MembershipTracker& membership_tracker,
   // Also add the servers that the metadata lists. That way, the current servers are found even if
   // the only known server has been removed from the list, because a removed server stores the list
   // that removed it.
-  // NOLINTNEXTLINE(modernize-loop-convert): add() appends to the vector during the loop
+  // NOLINTNEXTLINE(modernize-loop-convert): add_servers_of() appends to the vector during the loop
   for (std::size_t index = 0; index < server_views_.size(); ++index) {
     if (server_views_[index].metadata() == nullptr) continue;
     const ServerMetadata metadata = *server_views_[index].metadata();
