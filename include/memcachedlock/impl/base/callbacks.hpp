@@ -33,14 +33,15 @@ class Callbacks {
   /// Returns the queue to which this thread forwards callbacks, or null if it runs them itself.
   [[nodiscard]] static Callbacks* of_this_thread() noexcept;
   void add(std::function<void()> callback);
-  /// Runs callbacks as they arrive, until `threads` helpers have destroyed their Forwarding.
-  /// Returns false if a callback has forked and this is the child, where the helpers do not exist.
-  [[nodiscard]] bool run(std::size_t threads) noexcept;
+  /// Runs callbacks as they arrive, until `helper_count` helper threads have finished, which each
+  /// signals by destroying its Forwarding object. Returns false if a callback has forked and this
+  /// is the child, where the helper threads do not exist.
+  [[nodiscard]] bool run(std::size_t helper_count) noexcept;
 
  private:
   std::mutex mutex_;
   std::condition_variable changed_;
-  std::vector<std::function<void()>> pending_;
+  std::vector<std::function<void()>> pending_callbacks_;
   std::size_t finished_helpers_ = 0;
 };
 
@@ -48,7 +49,8 @@ class Callbacks {
 /// has no other thread. `generation` is process_generation() from before the callback.
 void exit_if_forked_child(unsigned generation) noexcept;
 
-/// Runs `callback`, or queues it for the waiting thread if a Forwarding is active.
+/// Runs `callback`. On a helper thread (one that has a Callbacks::Forwarding object), instead
+/// queues it for the thread that is waiting for this helper.
 template <class F>
 void invoke_callback(const F& callback) {
   if (Callbacks* const target = Callbacks::of_this_thread()) {

@@ -17,8 +17,8 @@ constexpr bool is_warning_event(WarningKind kind) {
 /// rate limit or the write would block. Thread-safe. Throws std::bad_alloc.
 void report_warning(WarningKind kind, std::string_view text);
 
-/// Wraps `sink` in the same formatting and rate limiting as report_warning(), with separate
-/// counters.
+/// Wraps `sink` in the same formatting and rate limiting as report_warning(). The returned sink has
+/// its own rate limit, which it does not share with other sinks.
 [[nodiscard]] WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink);
 
 }  // namespace memcachedlock::detail

@@ -25,7 +25,7 @@ namespace {
 /// Allows five distinct lines per minute for each kind of warning, so that a frequent kind cannot
 /// crowd out the others. WarningKind::ignored_option is logged only once, because it persists until
 /// the application is changed.
-class WarningRates {
+class WarningRateLimiter {
  public:
   /// Returns nullopt if the warning must be suppressed. Otherwise returns how many warnings of its
   /// kind were suppressed since the last line.
@@ -37,56 +37,59 @@ class WarningRates {
     Window& window = windows_[kind];
     if (!is_logged_once && now >= window.end) {
       window.end = now + std::chrono::minutes(1);
-      window.written.clear();
+      window.logged_lines.clear();
     }
 
-    // A recovery from a logged outage bypasses the limit. Otherwise the log would suggest that the
-    // outage continues, and no later line would correct that.
-    const bool is_new = window.written.size() < max_lines && window.written.emplace(text).second;
+    // The line that reports the end of a logged outage bypasses the rate limit. Otherwise the log
+    // would suggest that the outage continues, and no later line would correct that.
+    const bool is_within_rate_limit =
+        window.logged_lines.size() < max_lines && window.logged_lines.emplace(text).second;
     const bool ends_outage = kind == WarningKind::locks_back && is_outage_logged_;
-    if (!is_new && !ends_outage) {
-      ++window.suppressed;
+    if (!is_within_rate_limit && !ends_outage) {
+      ++window.suppressed_count;
       return std::nullopt;
     }
 
     if (kind == WarningKind::unlocked_run) is_outage_logged_ = true;
     if (kind == WarningKind::locks_back) {
       is_outage_logged_ = false;
-      // Allow the next outage to be logged again, unless the server is flapping.
-      if (is_new) windows_[WarningKind::unlocked_run].written.clear();
+      // Allow the next outage to be logged again, unless this recovery line was itself a duplicate
+      // or over the rate limit, which means that the server is flapping.
+      if (is_within_rate_limit) windows_[WarningKind::unlocked_run].logged_lines.clear();
     }
-    return std::exchange(window.suppressed, 0);
+    return std::exchange(window.suppressed_count, 0);
   }
 
  private:
   struct Window {
     Clock::time_point end = Clock::time_point::min();
-    std::set<std::string> written;
-    unsigned suppressed = 0;
+    std::set<std::string> logged_lines;
+    unsigned suppressed_count = 0;
   };
   Mutex mutex_;
   std::map<WarningKind, Window> windows_ MCL_GUARDED_BY(mutex_);
-  // Whether an outage has been logged since the last `locks_back` line.
+  // Whether an outage has been logged but its end (WarningKind::locks_back) has not.
   bool is_outage_logged_ MCL_GUARDED_BY(mutex_) = false;
 };
 
 /// Returns the formatted line for a warning, or nullopt if the rate limit suppresses it.
-std::optional<std::string> line_for(WarningKind kind, std::string_view text, WarningRates& rates) {
-  const auto suppressed = rates.admit(kind, text);
-  if (!suppressed) return std::nullopt;
+std::optional<std::string> rate_limited_line(WarningKind kind, std::string_view text,
+                                             WarningRateLimiter& rate_limiter) {
+  const auto suppressed_count = rate_limiter.admit(kind, text);
+  if (!suppressed_count) return std::nullopt;
   // Error's constructor adds the "memcachedlock: " prefix exactly once.
   std::string line = Error(escape_invisible(text)).what();
-  if (*suppressed > 0)
-    line +=
-        fmt::format(" ({} similar warning{} suppressed)", *suppressed, *suppressed == 1 ? "" : "s");
+  if (*suppressed_count > 0)
+    line += fmt::format(" ({} similar warning{} suppressed)", *suppressed_count,
+                        *suppressed_count == 1 ? "" : "s");
   return line;
 }
 
 }  // namespace
 
 void report_warning(WarningKind kind, std::string_view text) {
-  static constinit PerProcessForever<WarningRates> rates;
-  const auto line = line_for(kind, text, rates.get());
+  static constinit PerProcessForever<WarningRateLimiter> rate_limiter;
+  const auto line = rate_limited_line(kind, text, rate_limiter.get());
   if (!line) return;
 
   const ErrnoSaver errno_saver;
@@ -95,9 +98,9 @@ void report_warning(WarningKind kind, std::string_view text) {
 }
 
 WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink) {
-  auto rates = std::make_shared<PerProcess<WarningRates>>();
-  return [rates, sink = std::move(sink)](WarningKind kind, std::string_view text) {
-    if (const auto line = line_for(kind, text, rates->get())) sink(kind, *line);
+  auto rate_limiter = std::make_shared<PerProcess<WarningRateLimiter>>();
+  return [rate_limiter, sink = std::move(sink)](WarningKind kind, std::string_view text) {
+    if (const auto line = rate_limited_line(kind, text, rate_limiter->get())) sink(kind, *line);
   };
 }
 

@@ -12,13 +12,14 @@ namespace memcachedlock::detail {
 /// Calls the observer, if there is one, and swallows its exceptions.
 void notify_observer(const ClientOptions& options, const Event& event) noexcept;
 void notify_round_trip(const ClientOptions& options, const std::string& server,
-                       std::chrono::nanoseconds took) noexcept;
+                       std::chrono::nanoseconds duration) noexcept;
 void notify_warning(const ClientOptions& options, WarningKind kind,
                     const std::string& text) noexcept;
-/// `late` is the number of other notifications that arrived too late. Each of them is reported as
+/// Reports how a waiter learned that it got the lock. `late_count` is the number of UDP
+/// notifications that arrived too late for other waiters, each of which is also reported, as
 /// GrantKind::late.
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
-                  unsigned late) noexcept;
+                  unsigned late_count) noexcept;
 
 /// Defers this thread's observer calls until the outermost EventBuffer is destroyed. Use it while
 /// holding a mutex, because an observer may call functions that lock the same mutex.

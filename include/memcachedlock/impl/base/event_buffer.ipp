@@ -20,12 +20,12 @@ struct BufferedEvent {
 };
 
 thread_local int buffer_depth = 0;
-// Allocated only while in use, because a forked child would leak the vectors of the parent's other
-// threads.
+// The observer calls that this thread has deferred. The vector is allocated only while in use,
+// because a forked child would leak the vectors of the parent's other threads.
 thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
 
 template <class Deliver>
-void call(Observer& observer, const Deliver& deliver) noexcept {
+void call_observer_safely(Observer& observer, const Deliver& deliver) noexcept {
   const unsigned generation = process_generation();
   const NoCancellation no_cancellation;
   try {
@@ -35,23 +35,25 @@ void call(Observer& observer, const Deliver& deliver) noexcept {
   exit_if_forked_child(generation);
 }
 
-void forward(BufferedEvent notice) {
-  Callbacks::of_this_thread()->add(
-      [buffered = std::move(notice)] { call(*buffered.observer, buffered.deliver); });
+void forward_to_waiting_thread(BufferedEvent event) {
+  Callbacks::of_this_thread()->add([buffered = std::move(event)] {
+    call_observer_safely(*buffered.observer, buffered.deliver);
+  });
 }
 
-/// Calls the observer through `deliver`. If the call must be deferred or forwarded, stores the
-/// result of `make_owning` instead, which is an equivalent function that owns its data.
+/// Calls `deliver` with the observer. If the call must be made later or on another thread, the data
+/// that `deliver` refers to may be gone by then. In that case, queues the result of
+/// `make_owning_copy` instead, which is an equivalent function that owns copies of its data.
 template <class Deliver, class MakeOwning>
 void notify(const ClientOptions& options, const Deliver& deliver,
-            const MakeOwning& make_owning) noexcept {
+            const MakeOwning& make_owning_copy) noexcept {
   if (!options.observer) return;
   if (buffer_depth == 0 && Callbacks::of_this_thread() == nullptr)
-    return call(*options.observer, deliver);
+    return call_observer_safely(*options.observer, deliver);
   try {
-    if (buffer_depth == 0) return forward({options.observer, make_owning()});
+    if (buffer_depth == 0) return forward_to_waiting_thread({options.observer, make_owning_copy()});
     if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
-    buffered_events->push_back({options.observer, make_owning()});
+    buffered_events->push_back({options.observer, make_owning_copy()});
   } catch (const std::exception&) {  // Out of memory, so the event is dropped.
   }
 }
@@ -101,9 +103,9 @@ void notify_observer(const ClientOptions& options, const Event& event) noexcept 
 }
 
 void notify_round_trip(const ClientOptions& options, const std::string& server,
-                       std::chrono::nanoseconds took) noexcept {
-  notify_with_text(options, server, [took](Observer& observer, const std::string& name) {
-    observer.on_round_trip(name, took);
+                       std::chrono::nanoseconds duration) noexcept {
+  notify_with_text(options, server, [duration](Observer& observer, const std::string& name) {
+    observer.on_round_trip(name, duration);
   });
 }
 
@@ -115,10 +117,10 @@ void notify_warning(const ClientOptions& options, WarningKind kind,
 }
 
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
-                  unsigned late) noexcept {
+                  unsigned late_count) noexcept {
   notify_with_text(options, server, [=](Observer& observer, const std::string& name) {
     observer.on_grant(name, kind);
-    for (unsigned count = 0; count < late; ++count) observer.on_grant(name, GrantKind::late);
+    for (unsigned count = 0; count < late_count; ++count) observer.on_grant(name, GrantKind::late);
   });
 }
 
@@ -133,11 +135,11 @@ EventBuffer::~EventBuffer() {
     // If an observer has forked and this is the child, the parent delivers the remaining events.
     if (generation != process_generation()) return;
     if (Callbacks::of_this_thread() == nullptr) {
-      call(*buffered.observer, buffered.deliver);
+      call_observer_safely(*buffered.observer, buffered.deliver);
       continue;
     }
     try {
-      forward(std::move(buffered));
+      forward_to_waiting_thread(std::move(buffered));
     } catch (const std::exception&) {  // Out of memory, so the event is dropped.
     }
   }

@@ -24,7 +24,8 @@ struct Failure : std::runtime_error {
     misconfigured,        // TLS or authentication cannot work as configured.
     auth_failed           // The server rejected the credentials.
   };
-  Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
+  Failure(Kind failure_kind, const std::string& what)
+      : std::runtime_error(what), kind(failure_kind) {}
   Kind kind;
   /// Whether the first request on a connection timed out, which may mean that the server speaks
   /// another protocol.
@@ -33,11 +34,13 @@ struct Failure : std::runtime_error {
 
 inline constexpr const char* connection_closed_message =
     "the connection was closed; check the network, and whether memcached was restarted";
-/// Throws the timeout Failure for a connection on which the server has responded before.
+/// Throws a timeout Failure. Its advice assumes that the server has responded on this connection
+/// before, so the address is known to be correct.
 [[noreturn]] void raise_no_response(std::chrono::milliseconds limit);
 
-/// A host name now resolves to a new server, while other clients may still be locking on the old
-/// one. Unlike mismatched server lists, this resolves itself and affects only that server's keys.
+/// Thrown when a host name now resolves to a new server, while other clients may still be locking
+/// on the old one. Unlike mismatched server lists, this condition is temporary and affects only the
+/// keys on that server.
 class ServerReplaced final : public ServersDiffer {
  public:
   using ServersDiffer::ServersDiffer;
@@ -57,8 +60,9 @@ std::string key_context(std::string_view key);
 struct SharedFailure {
   enum class Kind { unavailable, misconfigured, servers_differ, replaced };
   Kind kind = Kind::unavailable;
-  /// Whether the message ends with key_context(), which is stripped from `what`.
-  bool names_key = false;
+  /// Whether the original message ended with ` (key "...")`. That suffix is stripped from `what`,
+  /// so that each waiter can append its own key.
+  bool had_key_suffix = false;
   std::string what;
   std::string server;
   std::string ours = {};    ///< ServersDiffer::ours()
@@ -71,7 +75,8 @@ struct SharedFailure {
   [[noreturn]] void raise(const std::string& key) const;
 };
 
-/// Returns the message of `error`, which came from a shared request, rewritten to name `key`.
+/// Returns the message of `error` with `key` in place of the key that it names. Use it when one
+/// failed request served several keys.
 std::string message_for(const std::string& key, const std::exception& error);
 
 }  // namespace memcachedlock::detail

@@ -18,13 +18,13 @@ SharedFailure SharedFailure::of(const Error& error) {
   SharedFailure failure;
   failure.what = error.what();
   failure.server = error.server();
-  const std::string end = key_context(error.key());
-  failure.names_key = !end.empty() && failure.what.ends_with(end);
-  if (failure.names_key) failure.what.resize(failure.what.size() - end.size());
-  if (const auto* differ = dynamic_cast<const ServersDiffer*>(&error)) {
+  const std::string key_suffix = key_context(error.key());
+  failure.had_key_suffix = !key_suffix.empty() && failure.what.ends_with(key_suffix);
+  if (failure.had_key_suffix) failure.what.resize(failure.what.size() - key_suffix.size());
+  if (const auto* list_mismatch = dynamic_cast<const ServersDiffer*>(&error)) {
     failure.kind = is_instance_of<ServerReplaced>(error) ? Kind::replaced : Kind::servers_differ;
-    failure.ours = differ->ours();
-    failure.theirs = differ->theirs();
+    failure.ours = list_mismatch->ours();
+    failure.theirs = list_mismatch->theirs();
   } else if (is_instance_of<ServerError>(error)) {
     failure.kind = Kind::misconfigured;
   }
@@ -32,7 +32,7 @@ SharedFailure SharedFailure::of(const Error& error) {
 }
 
 std::string SharedFailure::message_for(const std::string& key) const {
-  return names_key ? what + key_context(key) : what;
+  return had_key_suffix ? what + key_context(key) : what;
 }
 
 void SharedFailure::raise(const std::string& key) const {
@@ -51,8 +51,9 @@ void SharedFailure::raise(const std::string& key) const {
 }
 
 std::string message_for(const std::string& key, const std::exception& error) {
-  const auto* const ours = dynamic_cast<const Error*>(&error);
-  return ours != nullptr ? SharedFailure::of(*ours).message_for(key) : error.what();
+  const auto* const library_error = dynamic_cast<const Error*>(&error);
+  return library_error != nullptr ? SharedFailure::of(*library_error).message_for(key)
+                                  : error.what();
 }
 
 }  // namespace memcachedlock::detail

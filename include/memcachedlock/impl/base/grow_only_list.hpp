@@ -28,13 +28,13 @@ class GrowOnlyList {
   template <class Matches, class... Arguments>
   T& find_or_add(const Matches& matches, Arguments&&... arguments) {
     if (T* const existing = find(matches)) return *existing;
-    std::list<T> fresh;
-    fresh.emplace_back(std::forward<Arguments>(arguments)...);
+    std::list<T> new_node;
+    new_node.emplace_back(std::forward<Arguments>(arguments)...);
     const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(elements_.begin(), elements_.end(), matches);
     // Another thread may have added the element in the meantime.
     if (found != elements_.end()) return *found;
-    elements_.splice(elements_.end(), fresh);
+    elements_.splice(elements_.end(), new_node);
     return elements_.back();
   }
 

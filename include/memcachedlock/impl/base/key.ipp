@@ -11,9 +11,9 @@ namespace memcachedlock {
 
 namespace {
 
-constexpr std::size_t max_item = 250;  // memcached's key length limit.
+constexpr std::size_t max_item_name_length = 250;  // memcached's key length limit.
 // A longer scope is replaced by its digest, which has this length.
-constexpr std::size_t max_scope = 64;
+constexpr std::size_t max_scope_length = 64;
 constexpr char separator = '^';
 
 }  // namespace
@@ -26,10 +26,10 @@ Key::Key(std::string_view prefix, std::string_view scope, std::string_view text)
   if (text_ != text) given_ = text;
   item_ = prefix;
   if (!scope.empty()) {
-    item_ += detail::to_safe_token(scope, max_scope);
+    item_ += detail::to_safe_token(scope, max_scope_length);
     item_ += separator;
   }
-  item_ += detail::to_safe_token(text, max_item - item_.size());
+  item_ += detail::to_safe_token(text, max_item_name_length - item_.size());
 }
 
 Key Key::copy(std::string_view prefix, int number) const {
@@ -39,27 +39,28 @@ Key Key::copy(std::string_view prefix, int number) const {
   copy.placed_by_ = item_;
   copy.item_ = fmt::format("{}{}{}{}", prefix, separator, number, separator);
   const std::string_view name = std::string_view(item_).substr(prefix.size());
-  const bool has_room = copy.item_.size() + name.size() <= max_item;
+  const bool has_room = copy.item_.size() + name.size() <= max_item_name_length;
   copy.item_ += has_room ? std::string(name) : detail::to_safe_token(name, 0);
   return copy;
 }
 
 std::optional<Key> Key::from_item(std::string_view prefix, std::string_view item) {
-  if (!item.starts_with(prefix) || item.size() > max_item || item == server_item(prefix) ||
-      item == epoch_item(prefix)) {
+  if (!item.starts_with(prefix) || item.size() > max_item_name_length ||
+      item == server_item(prefix) || item == epoch_item(prefix)) {
     return {};
   }
   const std::string_view text = item.substr(prefix.size());
-  const auto plain = [](char c) { return c > ' ' && c <= '~'; };
-  if (text.empty() || !std::all_of(text.begin(), text.end(), plain)) return {};
+  const auto is_printable = [](char c) { return c > ' ' && c <= '~'; };
+  if (text.empty() || !std::all_of(text.begin(), text.end(), is_printable)) return {};
   const bool is_replica = text.front() == separator && text.find(separator, 1) != text.npos;
   if (is_replica) return {};
   return Key(std::string(text), std::string(item));
 }
 
 std::string Key::server_item(std::string_view prefix) {
-  // This cannot collide with a lock's item. If a lock's name starts with the separator (as a
-  // replica's does), it contains a second one.
+  // This name cannot collide with the memcached key of a lock. After the prefix, a lock's key
+  // starts with `^` only if it is a replica of a majority lock, and then it contains a second `^`,
+  // as in `^1^name`.
   return fmt::format("{}{}server", prefix, separator);
 }
 

@@ -9,14 +9,16 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the suffix that follows HOST:PID:THREAD in each entry and names the lock: `/`, then
-/// `key` or `scope^key`, percent-encoded. Returns "" if the item name already shows the key, or if
-/// the suffix would exceed 400 bytes and bloat the record. Clients that do not know the suffix
-/// treat it as part of THREAD and parse only the number before it.
+/// Returns the lock's readable name in the form in which it is appended to a holder's or waiter's
+/// HOST:PID:THREAD label in memcached: `/key` or `/scope^key`, with both parts percent-encoded.
+/// Returns "" if the memcached key already shows the name, or if the suffix would exceed 400 bytes
+/// and bloat the stored value. Clients that do not know the suffix ignore it, because they parse
+/// only the digits of THREAD.
 [[nodiscard]] std::string name_suffix(std::string_view scope, const Key& key);
 
-/// Extracts the lock's name from the suffix of `who` (an Entry::who). Returns "" if there is no
-/// suffix, if the name does not map to `item`, or if it contains unprintable characters.
+/// Extracts the lock's name from `who`, the label of a holder or waiter, to which name_suffix() was
+/// appended. Returns "" if there is no suffix, if the name does not map to the memcached key
+/// `item`, or if it contains unprintable characters.
 [[nodiscard]] std::string parse_key_name(std::string_view who, std::string_view prefix,
                                          std::string_view item);
 

@@ -31,7 +31,7 @@ std::string in_quotes(std::string_view raw) {
 
 /// Quotes the text unless it is a single plain word. Server names need this because a Unix socket
 /// path may contain any byte.
-std::string word_or_in_quotes(std::string_view text) {
+std::string quoted_if_needed(std::string_view text) {
   const auto is_plain = [](char c) { return c > ' ' && c <= '~' && c != '"' && c != '='; };
   return std::all_of(text.begin(), text.end(), is_plain) ? std::string(text) : in_quotes(text);
 }
@@ -119,7 +119,7 @@ void LogObserver::on_event(const Event& event) {
   std::string line = fmt::format("memcachedlock {}", to_string(event.kind));
   if (!event.key.empty()) line += fmt::format(" key={}", in_quotes(event.key));
   if (!event.scope.empty()) line += fmt::format(" scope={}", in_quotes(event.scope));
-  line += fmt::format(" server={}", word_or_in_quotes(event.server));
+  line += fmt::format(" server={}", quoted_if_needed(event.server));
   if (event.mode == Mode::shared) line += " mode=shared";
   if (event.slots != 1) line += fmt::format(" slots={}", event.slots);
   if (event.token) line += fmt::format(" token={}", event.token.to_string());

@@ -10,7 +10,7 @@ namespace memcachedlock {
 
 namespace {
 
-std::uint64_t next_number() {
+std::uint64_t next_owner_number() {
   // The counter starts at a random value because a process may contain two copies of the library,
   // whose owner ids must not collide.
   static std::atomic<std::uint64_t> number{detail::random_bits() >> 1U};
@@ -23,7 +23,7 @@ OwnerId OwnerId::this_thread() { return {}; }
 
 OwnerId OwnerId::unique() {
   OwnerId owner;
-  owner.number_ = next_number();
+  owner.number_ = next_owner_number();
   return owner;
 }
 

@@ -1,5 +1,7 @@
-// Encodes the owner and LockOptions::note in an entry: `OWNER@HOST:PID:THREAD[!]/[NAME];NOTE`. The
-// note follows the slash because older clients stop there when they parse the holder.
+// Encodes and decodes the label of a holder or waiter in memcached (Entry::who), whose format is
+// `OWNER@HOST:PID:THREAD[!]/[NAME];NOTE`. NAME is the lock's readable name, and NOTE is
+// LockOptions::note. For example, `-@web1:42:43/;backup` has an unnamed owner and the note
+// "backup". The note follows the slash because older clients stop parsing there.
 #pragma once
 
 #include <algorithm>
@@ -16,37 +18,38 @@ namespace memcachedlock::detail {
 inline std::string encode_owner(std::string_view name) {
   constexpr std::size_t max_name_length = 64;
   if (name.empty()) return "-";
-  std::string word = "n:" + to_safe_token(name, max_name_length);
-  std::ranges::replace(word, '@', '^');
-  return word;
+  std::string owner_field = "n:" + to_safe_token(name, max_name_length);
+  std::ranges::replace(owner_field, '@', '^');
+  return owner_field;
 }
 
 /// Decodes an OWNER field into the name or its digest. Returns "" for an unnamed owner.
-inline std::string owner_name(std::string_view word) {
-  std::string name(word.starts_with("n:") ? word.substr(2) : std::string_view());
+inline std::string owner_name(std::string_view owner_field) {
+  std::string name(owner_field.starts_with("n:") ? owner_field.substr(2) : std::string_view());
   std::ranges::replace(name, '^', '@');
   return name;
 }
 
-/// Returns the offset of `/NAME` in `who` (an Entry::who), or the size of `who` if there is none.
-inline std::size_t suffix_position(std::string_view who) {
-  return std::min(who.find('/', who.find('@')), who.size());
+/// Returns the offset of the `/NAME;NOTE` suffix in a holder's or waiter's label, or the size of
+/// the label if it has no suffix.
+inline std::size_t suffix_position(std::string_view label) {
+  return std::min(label.find('/', label.find('@')), label.size());
 }
 
-/// Returns `who` without the `;NOTE` part.
-inline std::string_view without_note(std::string_view who) {
-  return who.substr(0, who.find(';', suffix_position(who)));
+/// Returns `label` without the `;NOTE` part.
+inline std::string_view without_note(std::string_view label) {
+  return label.substr(0, label.find(';', suffix_position(label)));
 }
 
-inline void append_note(std::string& who, std::string_view note) {
+inline void append_note(std::string& label, std::string_view note) {
   if (note.empty()) return;
-  if (suffix_position(who) == who.size()) who += '/';
-  who += ';';
-  who += percent_encoded(note);
+  if (suffix_position(label) == label.size()) label += '/';
+  label += ';';
+  label += percent_encoded(note);
 }
 
-inline std::string parse_note(std::string_view who) {
-  return percent_decoded(who.substr(std::min(without_note(who).size() + 1, who.size())));
+inline std::string parse_note(std::string_view label) {
+  return percent_decoded(label.substr(std::min(without_note(label).size() + 1, label.size())));
 }
 
 }  // namespace memcachedlock::detail

@@ -36,8 +36,8 @@ void in_parallel(Parts& parts, const F& action) {
   auto helper_threads = std::make_unique<HelperThreads>();
   std::vector<std::thread>& threads = helper_threads->threads;
   threads.reserve(parts.size());
-  std::vector<Part*> unstarted;
-  unstarted.reserve(parts.size());
+  std::vector<Part*> unstarted_parts;
+  unstarted_parts.reserve(parts.size());
   for (Part& part : parts) {
     try {
       // The new thread inherits this mask, so it receives no signals.
@@ -48,11 +48,11 @@ void in_parallel(Parts& parts, const F& action) {
       });
     } catch (const std::exception&) {
       // Thread creation failed, so the calling thread runs this part below.
-      unstarted.push_back(&part);
+      unstarted_parts.push_back(&part);
     }
   }
   const unsigned generation = process_generation();
-  for (Part* part : unstarted) action(*part);
+  for (Part* part : unstarted_parts) action(*part);
   if (generation == process_generation() && helper_threads->callbacks.run(threads.size())) {
     for (std::thread& thread : threads) thread.join();
   } else {
@@ -84,7 +84,7 @@ void in_parallel_or_throw(Parts& parts, const F& action) {
 /// picked up by the Scheduler that `pool_of(part)` returns.
 template <class Parts, class PoolOf, class F>
 void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& action) {
-  struct Helper final : Scheduler::Task {
+  struct PartTask final : Scheduler::Task {
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
       if (!is_started.exchange(true)) work();
       return std::nullopt;
@@ -95,10 +95,10 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& ac
     Scheduler* pool = nullptr;
   };
   auto callbacks = std::make_unique<Callbacks>();
-  std::vector<std::shared_ptr<Helper>> helpers;
+  std::vector<std::shared_ptr<PartTask>> part_tasks;
   for (const auto& part : parts) {
-    helpers.emplace_back(std::make_shared<Helper>())->pool = &pool_of(part);
-    helpers.back()->work = [&action, &part, &target = *callbacks] {
+    part_tasks.emplace_back(std::make_shared<PartTask>())->pool = &pool_of(part);
+    part_tasks.back()->work = [&action, &part, &target = *callbacks] {
       const Callbacks::Forwarding forwarding(target);
       action(part);
     };
@@ -106,28 +106,29 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& ac
   const auto due = Scheduler::Times::at(Clock::now() + std::chrono::milliseconds(1));
   try {
     for (std::size_t index = 1; index < parts.size(); ++index)
-      helpers[index]->pool->schedule(helpers[index], due);
+      part_tasks[index]->pool->schedule(part_tasks[index], due);
   } catch (const std::exception&) {
     // Thread creation failed, so the calling thread runs the remaining parts.
   }
   const unsigned generation = process_generation();
   std::size_t parts_on_pools = parts.size();
   for (std::size_t index = 0; index < parts.size() && generation == process_generation(); ++index) {
-    if (helpers[index]->is_started.exchange(true)) continue;
+    if (part_tasks[index]->is_started.exchange(true)) continue;
     --parts_on_pools;
-    helpers[index]->pool->cancel(helpers[index]);
+    part_tasks[index]->pool->cancel(part_tasks[index]);
     action(parts[index]);
   }
-  // If a callback has forked and this is the child, the helpers do not exist, so leak their queue.
+  // If a callback has forked and this is the child, the pool threads do not exist here and may have
+  // left the callback queue locked, so leak the queue.
   if (generation != process_generation() || !callbacks->run(parts_on_pools))
     std::ignore = callbacks.release();
 }
 
-/// Calls `f` on consecutive spans of `all`, each with at most `chunk_size` elements.
+/// Calls `f` on consecutive spans of `elements`, each with at most `chunk_size` elements.
 template <class Elements, class F>
-void for_each_chunk(Elements& all, std::size_t chunk_size, const F& f) {
+void for_each_chunk(Elements& elements, std::size_t chunk_size, const F& f) {
   assert(chunk_size > 0);
-  for (std::span remaining(all); !remaining.empty();) {
+  for (std::span remaining(elements); !remaining.empty();) {
     const auto part = remaining.first(std::min(chunk_size, remaining.size()));
     remaining = remaining.subspan(part.size());
     f(part);

@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::uint16_t default_port = 11211;
 constexpr std::size_t max_list_size = 65'536;  // In bytes. Real server lists are far shorter.
-constexpr const char* comment_message =
+constexpr const char* no_comments_allowed_message =
     "'#' starts a comment, and a server list cannot contain comments";
 
 /// Returns the offset of the host in an entry, skipping any `scheme://`.
@@ -26,8 +26,9 @@ std::size_t host_offset(std::string_view entry) {
   return delimiter != entry.npos && entry.substr(delimiter).starts_with("://") ? delimiter + 3 : 0;
 }
 
-/// Returns the entry as an error message may show it. Text after the host may be a password, as in
-/// `host:1?password=x` or `user:x`, so it is redacted unless it looks like a mistyped port.
+/// Returns a server list entry in a form that is safe to show in an error message. Text after the
+/// host may be a password, as in `host:1?password=x` or `user:x`, so it is redacted unless it looks
+/// like a mistyped port.
 std::string redacted_entry(std::string_view entry) {
   constexpr std::size_t max_port_digits = 5;
   const auto host = host_offset(entry);
@@ -42,7 +43,7 @@ std::string redacted_entry(std::string_view entry) {
   return detail::redacted_setting(entry.substr(0, end + 1)) + "...";
 }
 
-[[noreturn]] void reject(std::string_view entry, std::string_view reason) {
+[[noreturn]] void reject_server_entry(std::string_view entry, std::string_view reason) {
   throw InvalidServers(
       fmt::format("server entry \"{}\": {}; expected host, host:port, [ipv6]:port or /path/to.sock",
                   redacted_entry(entry), reason));
@@ -61,25 +62,25 @@ std::vector<std::string_view> split(std::string_view text, std::string_view sepa
 
 /// Splits a server list into entries. A comma with nothing before it yields an empty entry, which
 /// is rejected later, because it may stand for a missing server, as in "$A,$B" with A unset.
-std::vector<std::string_view> entries_of(std::string_view list) {
+std::vector<std::string_view> split_server_list(std::string_view list) {
   std::vector<std::string_view> parts = split(list, ",");
   if (parts.size() > 1 && parts.back().empty()) parts.pop_back();
   std::vector<std::string_view> entries;
   for (const std::string_view part : parts) {
-    const std::size_t before = entries.size();
+    const std::size_t previous_entry_count = entries.size();
     for (const std::string_view line : split(part, "\r\n")) {
       // A socket path may contain spaces and semicolons, so it is not split further.
       for (const auto entry : line.starts_with('/') ? std::vector{line} : split(line, " \t;")) {
         if (!entry.empty()) entries.push_back(entry);
       }
     }
-    if (entries.size() == before) entries.emplace_back();
+    if (entries.size() == previous_entry_count) entries.emplace_back();
   }
   return entries;
 }
 
 /// Returns the path if the entry names a Unix socket, and "" otherwise.
-std::string_view path_of(std::string_view entry) {
+std::string_view unix_socket_path_of(std::string_view entry) {
   for (const std::string_view scheme : {"", "unix://", "memcached://"}) {
     if (detail::lower_case(entry.substr(0, scheme.size())) != scheme) continue;
     const std::string_view rest = entry.substr(scheme.size());
@@ -91,46 +92,53 @@ std::string_view path_of(std::string_view entry) {
 /// Throws if an entry contains credentials. The error shows only what follows the last '@', because
 /// a password may itself contain separators and '@'.
 void reject_credentials(const std::vector<std::string_view>& entries) {
-  const auto has_at = [](std::string_view entry) { return entry.find('@') != entry.npos; };
+  const auto has_at_sign = [](std::string_view entry) { return entry.find('@') != entry.npos; };
   const auto has_credentials = [&](std::string_view entry) {
-    return has_at(entry) && path_of(entry).empty();
+    return has_at_sign(entry) && unix_socket_path_of(entry).empty();
   };
   if (std::none_of(entries.begin(), entries.end(), has_credentials)) return;
-  const std::string_view last = *std::find_if(entries.rbegin(), entries.rend(), has_at);
-  const std::string_view login = last.substr(0, last.rfind('@'));
+  const std::string_view last_entry_with_at_sign =
+      *std::find_if(entries.rbegin(), entries.rend(), has_at_sign);
+  const std::string_view before_at_sign =
+      last_entry_with_at_sign.substr(0, last_entry_with_at_sign.rfind('@'));
   // In `password=a@b` and `host:1:user:a@b`, the password continues after the '@'.
-  const bool host_follows = login.find('=') == login.npos &&
-                            std::ranges::count(login.substr(host_offset(login)), ':') <= 1;
+  const bool does_host_follow_at_sign =
+      before_at_sign.find('=') == before_at_sign.npos &&
+      std::ranges::count(before_at_sign.substr(host_offset(before_at_sign)), ':') <= 1;
   throw InvalidServers(
       fmt::format("server entry \"...{}\": an address cannot contain credentials; set "
                   "ClientOptions::sasl_user instead",
-                  host_follows ? redacted_entry(last.substr(login.size())) : ""));
+                  does_host_follow_at_sign
+                      ? redacted_entry(last_entry_with_at_sign.substr(before_at_sign.size()))
+                      : ""));
 }
 
 /// Returns whether the list starts with a JSON or YAML array rather than a bracketed IPv6 address.
-bool is_array(std::string_view list) {
-  const auto close = list.find(']');
-  return list.starts_with('[') && close != std::string_view::npos &&
-         (close == 1 || list.find_first_of("\"',[{", 1) < close);
+bool is_json_or_yaml_array(std::string_view list) {
+  const auto closing_bracket = list.find(']');
+  return list.starts_with('[') && closing_bracket != std::string_view::npos &&
+         (closing_bracket == 1 || list.find_first_of("\"',[{", 1) < closing_bracket);
 }
 
 std::uint16_t parse_port(std::string_view entry, std::string_view text) {
   const auto port = detail::parse_number<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
-  if (!port || *port == 0) reject(entry, "the port is not a number from 1 to 65535");
+  if (!port || *port == 0) reject_server_entry(entry, "the port is not a number from 1 to 65535");
   if (text.find_first_not_of("0123456789") != std::string_view::npos) {
-    reject(entry, "a weight or an option follows the port, but neither is supported");
+    reject_server_entry(entry, "a weight or an option follows the port, but neither is supported");
   }
   return *port;
 }
 
-std::string parse_host(std::string_view entry, std::string_view text, std::string_view allowed) {
-  if (text.empty()) reject(entry, "no host");
-  if (text.size() > 253) reject(entry, "the host is too long");
+std::string parse_host(std::string_view entry, std::string_view text,
+                       std::string_view allowed_punctuation) {
+  if (text.empty()) reject_server_entry(entry, "no host");
+  if (text.size() > 253) reject_server_entry(entry, "the host is too long");
   std::string host = detail::lower_case(text);
   for (const char c : host) {
     // Avoid <cctype>, because the server that a key maps to must not depend on the locale.
     const bool is_plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
-    if (!is_plain && allowed.find(c) == std::string_view::npos) reject(entry, "not a host name");
+    if (!is_plain && allowed_punctuation.find(c) == std::string_view::npos)
+      reject_server_entry(entry, "not a host name");
   }
   return host;
 }
@@ -141,9 +149,9 @@ std::string_view without_scheme(std::string_view entry) {
   const auto end = entry.find(delimiter);
   if (end == std::string_view::npos) return entry;
   const std::string scheme = detail::lower_case(entry.substr(0, end));
-  if (scheme == "unix") reject(entry, "a socket path must be absolute");
+  if (scheme == "unix") reject_server_entry(entry, "a socket path must be absolute");
   if (scheme != "memcached" && scheme != "tcp") {
-    reject(entry, "the scheme must be memcached://, tcp:// or unix://");
+    reject_server_entry(entry, "the scheme must be memcached://, tcp:// or unix://");
   }
   std::string_view rest = entry.substr(end + delimiter.size());
   if (rest.ends_with('/')) rest.remove_suffix(1);
@@ -152,27 +160,28 @@ std::string_view without_scheme(std::string_view entry) {
 
 /// Reads `[ipv6]` or `[ipv6]:port`.
 ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
-  const auto close = text.find(']');
-  if (close == std::string_view::npos) reject(entry, "no closing bracket");
-  ServerAddress address{parse_host(entry, text.substr(1, close - 1), ":.%"), default_port};
+  const auto closing_bracket = text.find(']');
+  if (closing_bracket == std::string_view::npos) reject_server_entry(entry, "no closing bracket");
+  ServerAddress address{parse_host(entry, text.substr(1, closing_bracket - 1), ":.%"),
+                        default_port};
   if (std::ranges::count(address.host, ':') < 2)
-    reject(entry, "only an IPv6 address may be in brackets");
-  const std::string_view rest = text.substr(close + 1);
+    reject_server_entry(entry, "only an IPv6 address may be in brackets");
+  const std::string_view rest = text.substr(closing_bracket + 1);
   if (rest.empty()) return address;
-  if (rest.front() != ':') reject(entry, "unexpected text after the closing bracket");
+  if (rest.front() != ':') reject_server_entry(entry, "unexpected text after the closing bracket");
   address.port = parse_port(entry, rest.substr(1));
   return address;
 }
 
 /// Returns an explanation if the entry contains leftover shell, config file or source code syntax,
 /// and null otherwise.
-const char* stray_character_in(std::string_view entry) {
-  const auto has = [&](char c) { return entry.find(c) != entry.npos; };
+const char* explain_stray_character(std::string_view entry) {
+  const auto contains = [&](char c) { return entry.find(c) != entry.npos; };
   const auto is_non_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
 
-  if (has('#')) return comment_message;
-  if (has('$')) return "a variable was not expanded";
-  if (has('|')) return "separate servers with commas, not '|'";
+  if (contains('#')) return no_comments_allowed_message;
+  if (contains('$')) return "a variable was not expanded";
+  if (contains('|')) return "separate servers with commas, not '|'";
   if (entry.starts_with('(')) return "this looks like a tuple of host and port";
   if (std::ranges::any_of(entry, is_non_ascii))
     return "not a host name, because it contains a non-ASCII character, such as a no-break space "
@@ -186,41 +195,45 @@ void reject_foreign_syntax(std::string_view entry) {
   const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
   const std::string_view rest = entry.substr(name.size());
 
-  if (name == "--server") reject(entry, "this is libmemcached's syntax; remove --SERVER=");
-  // Reject this before the following entries, which may be secrets, as in `--password x` or the
-  // body of a PEM key.
-  if (entry.starts_with("--")) reject(entry, "not a host name");
-  if (name == "memcachedlock_servers") reject(entry, "the value repeats the name of its variable");
-  if (const char* const cause = stray_character_in(entry)) reject(entry, cause);
+  if (name == "--server")
+    reject_server_entry(entry, "this is libmemcached's syntax; remove --SERVER=");
+  // Reject a command-line option or PEM header right away. Otherwise the error might quote a later
+  // entry that is a secret, as in `--password x` or the body of a PEM key.
+  if (entry.starts_with("--")) reject_server_entry(entry, "not a host name");
+  if (name == "memcachedlock_servers")
+    reject_server_entry(entry, "the value repeats the name of its variable");
+  if (const char* const cause = explain_stray_character(entry)) reject_server_entry(entry, cause);
 
   const bool is_relative =
       entry.starts_with("./") || entry.starts_with("../") || entry.starts_with("~/");
-  if (is_relative) reject(entry, "a socket path must be absolute");
+  if (is_relative) reject_server_entry(entry, "a socket path must be absolute");
 
   const bool is_inet = (name == "inet" || name == "inet6") && std::ranges::count(rest, ':') > 1;
   const bool is_unix = name == "unix" && rest.starts_with(":/");
   if ((is_inet || is_unix) && !rest.starts_with("://"))
-    reject(entry, fmt::format("remove the address family \"{}:\"", name));
+    reject_server_entry(entry, fmt::format("remove the address family \"{}:\"", name));
 }
 
 ServerAddress parse_entry(std::string_view entry) {
-  if (entry.empty()) reject(entry, "empty");
-  if (const std::string_view path = path_of(entry); !path.empty()) {
-    if (path.size() >= sizeof(sockaddr_un::sun_path)) reject(entry, "the path is too long");
-    if (path.find('\0') != std::string_view::npos) reject(entry, "not a path");
+  if (entry.empty()) reject_server_entry(entry, "empty");
+  if (const std::string_view path = unix_socket_path_of(entry); !path.empty()) {
+    if (path.size() >= sizeof(sockaddr_un::sun_path))
+      reject_server_entry(entry, "the path is too long");
+    if (path.find('\0') != std::string_view::npos) reject_server_entry(entry, "not a path");
     return {std::string(path), 0};
   }
   reject_foreign_syntax(entry);
-  if (entry.find_first_of("\"'") != std::string_view::npos) reject(entry, "a stray quotation mark");
+  if (entry.find_first_of("\"'") != std::string_view::npos)
+    reject_server_entry(entry, "a stray quotation mark");
   const std::string_view text = without_scheme(entry);
   if (text.starts_with('[')) return parse_ipv6(entry, text);
   if (text.find("::") != std::string_view::npos || std::ranges::count(text, ':') >= 7) {
-    reject(entry, "an IPv6 address needs brackets");
+    reject_server_entry(entry, "an IPv6 address needs brackets");
   }
   // A bare number up to 65535 is most likely a port. Zero and larger numbers are allowed because
   // the resolver treats them as IPv4 addresses (for example, 2130706433).
   if (detail::parse_number<std::uint16_t>(text).value_or(0) != 0) {
-    reject(entry, "a port or a weight without a host");
+    reject_server_entry(entry, "a port or a weight without a host");
   }
   const auto colon = text.find(':');
   ServerAddress address{parse_host(entry, text.substr(0, colon), "-._"), default_port};
@@ -242,18 +255,18 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
                                      list.size(), max_list_size));
   }
   list = detail::strip_setting(list);
-  if (is_array(list)) {
+  if (is_json_or_yaml_array(list)) {
     throw InvalidServers("the server list is a JSON or YAML array; remove the brackets");
   }
-  const std::vector<std::string_view> entries = entries_of(list);
+  const std::vector<std::string_view> entries = split_server_list(list);
   for (const std::string_view entry : entries) {
     // Check for comments first, because their text could trigger any of the other errors.
-    if (entry.starts_with('#')) reject(entry, comment_message);
+    if (entry.starts_with('#')) reject_server_entry(entry, no_comments_allowed_message);
   }
   reject_credentials(entries);
   std::set<ServerAddress> addresses;
   for (const std::string_view entry : entries) {
-    if (!addresses.insert(parse_entry(entry)).second) reject(entry, "listed twice");
+    if (!addresses.insert(parse_entry(entry)).second) reject_server_entry(entry, "listed twice");
   }
   return {addresses.begin(), addresses.end()};
 }

@@ -19,13 +19,14 @@ namespace memcachedlock::detail {
 namespace {
 
 /// The number of dropped lines that have not been reported yet.
-constinit PerProcessForever<std::atomic<unsigned>> unwritten;
+constinit PerProcessForever<std::atomic<unsigned>> dropped_line_count;
 
-/// Returns whether descriptor 2 appears to be one of our sockets, which can happen if the
-/// application has closed standard error. Our sockets are close-on-exec, unlike an inherited one.
+/// Returns whether descriptor 2 appears to be one of this library's sockets, which can happen if
+/// the application has closed standard error. The library's sockets have the close-on-exec flag,
+/// whereas an inherited standard error does not.
 bool is_stderr_our_socket() noexcept {
-  struct stat found {};
-  return fstat(STDERR_FILENO, &found) == 0 && S_ISSOCK(found.st_mode) &&
+  struct stat file_status {};
+  return fstat(STDERR_FILENO, &file_status) == 0 && S_ISSOCK(file_status.st_mode) &&
          (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
 }
 
@@ -34,15 +35,15 @@ bool is_stderr_our_socket() noexcept {
 /// reports a pipe as writable, the pipe accepts up to PIPE_BUF bytes atomically.
 bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexcept {
   if (is_stderr_our_socket()) return false;
-  pollfd error{STDERR_FILENO, POLLOUT, 0};
-  return poll(&error, 1, static_cast<int>(timeout.count())) == 1 && error.revents == POLLOUT &&
-         write(STDERR_FILENO, line.data(), line.size()) >= 0;
+  pollfd stderr_poll{STDERR_FILENO, POLLOUT, 0};
+  return poll(&stderr_poll, 1, static_cast<int>(timeout.count())) == 1 &&
+         stderr_poll.revents == POLLOUT && write(STDERR_FILENO, line.data(), line.size()) >= 0;
 }
 
 }  // namespace
 
 bool report_dropped_lines() noexcept {
-  std::atomic<unsigned>* const lines = unwritten.find();
+  std::atomic<unsigned>* const lines = dropped_line_count.find();
   const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
   if (count == 0) return true;
   std::array<char, 64> text{};
@@ -56,7 +57,7 @@ bool report_dropped_lines() noexcept {
 void log_to_standard_error(std::string line, std::chrono::milliseconds timeout) {
   constexpr std::string_view ellipsis = "...\n";
   if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - ellipsis.size(), std::string::npos, ellipsis);
-  if (!report_dropped_lines() || !write_line(line, timeout)) ++unwritten.get();
+  if (!report_dropped_lines() || !write_line(line, timeout)) ++dropped_line_count.get();
 }
 
 }  // namespace memcachedlock::detail

@@ -59,9 +59,9 @@ std::optional<Number> parse_number(std::string_view text) {
   return number;
 }
 
-/// Returns the result of `make`, or "out of memory" if it throws. The fallback fits the small
-/// string buffer and needs no allocation, so the caller can always continue to unlock a mutex or
-/// finish a release.
+/// Returns the string that `make` builds, or "out of memory" if it throws. That fallback fits into
+/// std::string's inline buffer and needs no allocation, so this function never throws and is safe
+/// to call in the middle of releasing a lock.
 template <class F>
 std::string text_or_oom(const F& make) noexcept {
   try {

@@ -23,7 +23,8 @@ std::string_view trimmed(std::string_view text) {
   return text.substr(first, text.find_last_not_of(white_space) - first + 1);
 }
 
-// Only the deprecated functions work without OpenSSL's global state, which its exit handler frees.
+// Prefer OpenSSL's deprecated SHA256_* functions, because only they still work after OpenSSL's exit
+// handler has freed its global state.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
@@ -65,10 +66,10 @@ std::string stray_text_hint(std::string_view name, std::string_view value) {
   const bool has_blanks = trimmed(value) != value;
   if (!has_comment && strip_setting(value) == value) return {};
 
-  const char* const what = has_comment  ? "a trailing comment (#)"
-                           : has_blanks ? "leading or trailing whitespace"
-                                        : "surrounding quotation marks";
-  return fmt::format("; {} has {}, which the library treats as part of the value", name, what);
+  const char* const problem = has_comment  ? "a trailing comment (#)"
+                              : has_blanks ? "leading or trailing whitespace"
+                                           : "surrounding quotation marks";
+  return fmt::format("; {} has {}, which the library treats as part of the value", name, problem);
 }
 
 std::string lower_case(std::string_view text) {
@@ -81,12 +82,13 @@ std::string lower_case(std::string_view text) {
 
 std::string excerpt(std::string_view text) {
   constexpr std::size_t max_length = 80;
-  constexpr std::size_t longest_character = 4;
+  constexpr std::size_t max_utf8_character_size = 4;
   std::size_t end = std::min(text.size(), max_length);
   const auto is_continuation = [&] {
     return (static_cast<unsigned char>(text[end]) & 0xc0U) == 0x80;
   };
-  while (end < text.size() && is_continuation() && max_length - end < longest_character) --end;
+  while (end < text.size() && is_continuation() && max_length - end < max_utf8_character_size)
+    --end;
   std::string result = escape_invisible(text.substr(0, end));
   if (end < text.size()) result += "...";
   return result;
@@ -115,17 +117,18 @@ std::string redacted_setting(std::string_view text) {
 }
 
 std::string to_safe_token(std::string_view text, std::size_t max_length) {
-  const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
+  const auto is_allowed = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (text.size() <= max_length && !is_digest(text) &&
-      std::all_of(text.begin(), text.end(), plain)) {
+      std::all_of(text.begin(), text.end(), is_allowed)) {
     return std::string(text);
   }
   return fmt::format("{:02x}", fmt::join(sha256(text), ""));
 }
 
 bool is_digest(std::string_view text) {
-  const auto hex = [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); };
-  return text.size() == std::size_t{2} * SHA256_DIGEST_LENGTH && std::ranges::all_of(text, hex);
+  const auto is_hex_digit = [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); };
+  return text.size() == std::size_t{2} * SHA256_DIGEST_LENGTH &&
+         std::ranges::all_of(text, is_hex_digit);
 }
 
 std::string percent_encoded(std::string_view text) {

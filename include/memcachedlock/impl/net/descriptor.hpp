@@ -13,18 +13,19 @@ namespace memcachedlock::detail {
 class Descriptor {
  public:
   Descriptor() = default;
-  /// Takes ownership of the result of a call such as socket(). Throws for errno if it is negative.
-  explicit Descriptor(int number);
+  /// Takes ownership of the result of a call such as socket(). If that result is negative, throws
+  /// the Failure that corresponds to errno.
+  explicit Descriptor(int fd);
   /// Returns an unused descriptor that reserves a slot in the descriptor table for later use.
   static Descriptor placeholder();
   ~Descriptor();
-  Descriptor(Descriptor&& other) noexcept : number_(std::exchange(other.number_, -1)) {}
+  Descriptor(Descriptor&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
   Descriptor& operator=(Descriptor&& other) noexcept {
-    std::swap(number_, other.number_);
+    std::swap(fd_, other.fd_);
     return *this;
   }
   /// Returns the descriptor, or -1 if there is none.
-  [[nodiscard]] int get() const noexcept { return number_; }
+  [[nodiscard]] int get() const noexcept { return fd_; }
 
   /// Waits until poll() reports one of `events`. Throws a timeout Failure at `deadline`.
   void wait(short events, Clock::time_point deadline) const;
@@ -33,7 +34,7 @@ class Descriptor {
   bool receive_now(std::string& bytes) const;
 
  private:
-  int number_ = -1;
+  int fd_ = -1;
 };
 
 /// Returns a description of a socket `errno`, with advice on how to fix it.

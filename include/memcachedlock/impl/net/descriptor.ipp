@@ -16,12 +16,12 @@ namespace memcachedlock::detail {
 
 namespace {
 
-bool means_not_listening(int error) {
+bool errno_means_not_listening(int error) {
   return error == ECONNREFUSED || error == ENOENT ||
          error == ENOTDIR;  // ENOENT and ENOTDIR mean a missing Unix socket.
 }
 
-const char* advice_for(int error) {
+const char* advice_for_errno(int error) {
   switch (error) {
     case EMFILE:
       return "; raise the open file limit (ulimit -n) of this process";
@@ -54,16 +54,16 @@ const char* advice_for(int error) {
 }  // namespace
 
 std::string explain_errno(int error) {
-  if (means_not_listening(error))
+  if (errno_means_not_listening(error))
     return "nothing is listening at that address; check the address, and that memcached is running";
-  return std::generic_category().message(error) + advice_for(error);
+  return std::generic_category().message(error) + advice_for_errno(error);
 }
 
 bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
 
 void raise_errno(int error) {
   throw Failure(
-      means_not_listening(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
+      errno_means_not_listening(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
       explain_errno(error));
 }
 
@@ -71,14 +71,14 @@ Descriptor Descriptor::placeholder() {
   return Descriptor(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
 }
 
-Descriptor::Descriptor(int number) : number_(number) {
-  if (number < 0) raise_errno(errno);
+Descriptor::Descriptor(int fd) : fd_(fd) {
+  if (fd < 0) raise_errno(errno);
 }
 
 Descriptor::~Descriptor() {
-  if (number_ < 0) return;
+  if (fd_ < 0) return;
   const NoCancellation no_cancellation;
-  close(number_);
+  close(fd_);
 }
 
 void Descriptor::wait(short events, Clock::time_point deadline) const {
@@ -88,9 +88,9 @@ void Descriptor::wait(short events, Clock::time_point deadline) const {
       throw Failure(Failure::Kind::timeout,
                     "no response in time; check that memcached is running at that address, and "
                     "that no firewall drops its packets");
-    pollfd watched{number_, events, 0};
-    const auto time = std::min<std::chrono::milliseconds>(remaining, max_sleep);
-    const int ready = poll(&watched, 1, static_cast<int>(time.count()));
+    pollfd poll_entry{fd_, events, 0};
+    const auto poll_timeout = std::min<std::chrono::milliseconds>(remaining, max_sleep);
+    const int ready = poll(&poll_entry, 1, static_cast<int>(poll_timeout.count()));
     if (ready > 0) return;
     if (ready < 0 && errno != EINTR) raise_errno(errno);
   }
@@ -98,7 +98,7 @@ void Descriptor::wait(short events, Clock::time_point deadline) const {
 
 void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const {
   while (!bytes.empty()) {
-    const ssize_t sent = ::send(number_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+    const ssize_t sent = ::send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
     if (sent < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
     bytes.remove_prefix(static_cast<std::size_t>(std::max<ssize_t>(sent, 0)));
     if (!bytes.empty()) wait(POLLOUT, deadline);
@@ -107,7 +107,7 @@ void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const 
 
 bool Descriptor::receive_now(std::string& bytes) const {
   std::array<char, 16'384> buffer;  // NOLINT(*-member-init): only what was received is read
-  const ssize_t count = recv(number_, buffer.data(), sizeof buffer, 0);
+  const ssize_t count = recv(fd_, buffer.data(), sizeof buffer, 0);
   if (count < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
   if (count > 0) bytes.append(buffer.data(), static_cast<std::size_t>(count));
   return count != 0;

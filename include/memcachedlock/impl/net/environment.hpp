@@ -3,8 +3,9 @@
 
 namespace memcachedlock::detail {
 
-/// Returns whether MEMCACHEDLOCK_NOTIFY disables notifications. An unrecognized value also disables
-/// them, and logs one warning, because the setting is a defense against forged grants.
+/// Returns whether MEMCACHEDLOCK_NOTIFY disables the UDP notifications that tell waiters they got a
+/// lock. An unrecognized value also disables them and logs one warning, because operators use this
+/// setting to guard against forged datagrams, and a typo must not leave them unprotected.
 bool notifications_disabled();
 /// Returns whether MEMCACHEDLOCK_NOTIFY explicitly enables notifications.
 bool notifications_explicitly_enabled();

@@ -18,41 +18,44 @@ namespace memcachedlock {
 
 namespace {
 
-enum class Switch { unset, on, off, unknown };
+enum class OnOffSetting { unset, on, off, unknown };
 
-std::string exact_variable(const char* name) {
+std::string raw_env_variable(const char* name) {
   const char* const value = std::getenv(name);  // NOLINT(concurrency-mt-unsafe)
   return value != nullptr ? value : "";
 }
 
-std::string variable(const char* name) {
-  return std::string(detail::without_bom_and_newlines(exact_variable(name)));
+std::string trimmed_env_variable(const char* name) {
+  return std::string(detail::without_bom_and_newlines(raw_env_variable(name)));
 }
 
-Switch parse_switch(const std::string& setting) {
+OnOffSetting parse_on_off_setting(const std::string& setting) {
   const std::string value = detail::lower_case(detail::strip_setting(setting));
   const auto is_one_of = [&](std::initializer_list<std::string_view> words) {
     return std::find(words.begin(), words.end(), value) != words.end();
   };
-  if (value.empty()) return Switch::unset;
-  if (is_one_of({"on", "true", "yes", "y", "1", "enabled"})) return Switch::on;
-  return is_one_of({"off", "false", "no", "n", "0", "disabled"}) ? Switch::off : Switch::unknown;
+  if (value.empty()) return OnOffSetting::unset;
+  if (is_one_of({"on", "true", "yes", "y", "1", "enabled"})) return OnOffSetting::on;
+  return is_one_of({"off", "false", "no", "n", "0", "disabled"}) ? OnOffSetting::off
+                                                                 : OnOffSetting::unknown;
 }
 
 }  // namespace
 
 std::optional<TlsOptions> tls_from_environment() {
-  TlsOptions tls{variable("MEMCACHEDLOCK_TLS_CA"), variable("MEMCACHEDLOCK_TLS_CERT"),
-                 variable("MEMCACHEDLOCK_TLS_KEY"), variable("MEMCACHEDLOCK_TLS_NAME")};
-  const std::string setting = variable("MEMCACHEDLOCK_TLS");
-  const Switch state = parse_switch(setting);
-  if (state == Switch::unknown) {
+  TlsOptions tls{trimmed_env_variable("MEMCACHEDLOCK_TLS_CA"),
+                 trimmed_env_variable("MEMCACHEDLOCK_TLS_CERT"),
+                 trimmed_env_variable("MEMCACHEDLOCK_TLS_KEY"),
+                 trimmed_env_variable("MEMCACHEDLOCK_TLS_NAME")};
+  const std::string setting = trimmed_env_variable("MEMCACHEDLOCK_TLS");
+  const OnOffSetting state = parse_on_off_setting(setting);
+  if (state == OnOffSetting::unknown) {
     throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
                                     detail::redacted_setting(setting),
                                     detail::stray_text_hint("it", setting)));
   }
-  if (state == Switch::off && tls == TlsOptions{}) return std::nullopt;
-  if (state == Switch::unset && tls == TlsOptions{}) {
+  if (state == OnOffSetting::off && tls == TlsOptions{}) return std::nullopt;
+  if (state == OnOffSetting::unset && tls == TlsOptions{}) {
     // A variable that is set but empty probably comes from an unset shell variable. Reject it
     // rather than silently fall back to plaintext.
     for (const char* const name :
@@ -63,7 +66,7 @@ std::optional<TlsOptions> tls_from_environment() {
     }
     return std::nullopt;
   }
-  if (state == Switch::off) {
+  if (state == OnOffSetting::off) {
     throw InvalidOption(
         "MEMCACHEDLOCK_TLS is off, but MEMCACHEDLOCK_TLS_CA, _CERT, _KEY or _NAME is set; unset "
         "one of them");
@@ -73,8 +76,8 @@ std::optional<TlsOptions> tls_from_environment() {
 
 ClientOptions options_from_environment() {
   ClientOptions options;
-  options.sasl_user = variable("MEMCACHEDLOCK_SASL_USER");
-  options.sasl_password = exact_variable("MEMCACHEDLOCK_PASSWORD");
+  options.sasl_user = trimmed_env_variable("MEMCACHEDLOCK_SASL_USER");
+  options.sasl_password = raw_env_variable("MEMCACHEDLOCK_PASSWORD");
   if (!options.sasl_user.empty()) options.protocol = Protocol::binary;
   options.tls = tls_from_environment();
   return options;
@@ -85,15 +88,15 @@ ClientOptions options_from_environment() {
 namespace memcachedlock::detail {
 
 bool notifications_explicitly_enabled() {
-  return parse_switch(variable("MEMCACHEDLOCK_NOTIFY")) == Switch::on;
+  return parse_on_off_setting(trimmed_env_variable("MEMCACHEDLOCK_NOTIFY")) == OnOffSetting::on;
 }
 
 bool notifications_disabled() {
-  const std::string setting = variable("MEMCACHEDLOCK_NOTIFY");
-  const Switch state = parse_switch(setting);
-  if (state == Switch::unset || state == Switch::on) return false;
+  const std::string setting = trimmed_env_variable("MEMCACHEDLOCK_NOTIFY");
+  const OnOffSetting state = parse_on_off_setting(setting);
+  if (state == OnOffSetting::unset || state == OnOffSetting::on) return false;
   static constinit std::atomic<bool> has_warned{false};
-  if (state == Switch::unknown && !has_warned.exchange(true)) {
+  if (state == OnOffSetting::unknown && !has_warned.exchange(true)) {
     const NoCancellation no_cancellation;
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "

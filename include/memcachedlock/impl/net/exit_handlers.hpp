@@ -20,14 +20,15 @@ class OpenSslExitGuard {
   void require() const;
   /// Frees OpenSSL's state for the calling thread. Otherwise it would be freed at thread exit,
   /// which could race with OpenSSL's global cleanup.
-  void forget_this_thread() const noexcept;
+  void free_thread_state() const noexcept;
 
  private:
   bool is_usable_;
 };
 
-/// An instance must exist during every SASL authentication. It keeps SASL usable until the process
-/// ends. SCRAM crashes once OpenSSL's cleanup has begun, so exit() first waits for all instances.
+/// An instance must exist during every SASL authentication. It keeps the SASL library usable until
+/// the process ends. SASL's SCRAM mechanism uses OpenSSL and crashes once OpenSSL's cleanup has
+/// begun, so exit() first waits for all instances to be destroyed.
 class SaslExitGuard {
  public:
   /// Throws Failure if another thread is in exit(), or if OpenSSL has been shut down.

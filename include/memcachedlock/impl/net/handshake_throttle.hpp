@@ -11,9 +11,9 @@ namespace memcachedlock::detail {
 
 /// A handshake is expensive for the server even if the client has given up, so a burst of them can
 /// time out over and over. A client therefore runs one handshake at a time and applies exponential
-/// backoff with jitter after a timeout. A pool that already has a connection waits eight times the
-/// duration of the last handshake before it opens another. The renewal thread is exempt, so that
-/// holders reclaim their locks first after a restart.
+/// backoff with jitter after a timeout. A connection pool that already has a connection waits eight
+/// times the duration of the last handshake before it opens another. The lease renewal thread never
+/// waits, so that holders can restore their locks first after a server restart.
 ///
 /// Thread-safe.
 class HandshakeThrottle {
@@ -31,21 +31,21 @@ class HandshakeThrottle {
   enum class Priority {
     urgent,   ///< Never waits.
     normal,   ///< Waits for other handshakes and for the backoff after a timeout.
-    optional  ///< Also waits after a success, because an open connection can be used instead.
+    optional  ///< Like `normal`, but also waits after a successful handshake.
   };
 
   /// Returns null if the handshake must wait.
   [[nodiscard]] Permit try_begin(Priority priority, Clock::time_point now);
   void note_timeout(Clock::time_point now);
-  void note_success(Clock::time_point began, Clock::time_point now);
+  void note_success(Clock::time_point start_time, Clock::time_point now);
 
  private:
   Mutex mutex_;
-  unsigned in_flight_ MCL_GUARDED_BY(mutex_) = 0;
+  unsigned handshakes_in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.
   std::chrono::milliseconds max_backoff_ MCL_GUARDED_BY(mutex_) = first_pause;
-  Clock::time_point paused_until_ MCL_GUARDED_BY(mutex_){};
-  Clock::time_point next_optional_ MCL_GUARDED_BY(mutex_){};
+  Clock::time_point backoff_until_ MCL_GUARDED_BY(mutex_){};
+  Clock::time_point next_optional_handshake_at_ MCL_GUARDED_BY(mutex_){};
 };
 
 }  // namespace memcachedlock::detail

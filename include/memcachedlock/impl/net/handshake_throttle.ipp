@@ -8,28 +8,29 @@ namespace memcachedlock::detail {
 
 void HandshakeThrottle::ReleasePermit::operator()(HandshakeThrottle* throttle) const noexcept {
   const MutexLock lock(throttle->mutex_);
-  --throttle->in_flight_;
+  --throttle->handshakes_in_flight_;
 }
 
 HandshakeThrottle::Permit HandshakeThrottle::try_begin(Priority priority, Clock::time_point now) {
   const MutexLock lock(mutex_);
-  if (priority != Priority::urgent && (in_flight_ > 0 || now < paused_until_)) return nullptr;
-  if (priority == Priority::optional && now < next_optional_) return nullptr;
-  ++in_flight_;
+  if (priority != Priority::urgent && (handshakes_in_flight_ > 0 || now < backoff_until_))
+    return nullptr;
+  if (priority == Priority::optional && now < next_optional_handshake_at_) return nullptr;
+  ++handshakes_in_flight_;
   return Permit(this);
 }
 
 void HandshakeThrottle::note_timeout(Clock::time_point now) {
   const MutexLock lock(mutex_);
-  paused_until_ = now + random_time_below(max_backoff_);
+  backoff_until_ = now + random_time_below(max_backoff_);
   max_backoff_ = std::min(2 * max_backoff_, longest_pause);
 }
 
-void HandshakeThrottle::note_success(Clock::time_point began, Clock::time_point now) {
-  constexpr int gap_factor = 8;
+void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_point now) {
+  constexpr int pause_to_duration_ratio = 8;
   const MutexLock lock(mutex_);
-  next_optional_ = now + gap_factor * (now - began);
-  paused_until_ = {};
+  next_optional_handshake_at_ = now + pause_to_duration_ratio * (now - start_time);
+  backoff_until_ = {};
   max_backoff_ = first_pause;
 }
 

@@ -1,6 +1,7 @@
-// Tells waiters by UDP datagram that they have been granted a lock. The record in memcached remains
-// authoritative, because a datagram may be lost, delayed, duplicated or forged. A waiter accepts
-// only datagrams that carry its acquisition id, so these ids must stay secret.
+// Tells waiters by UDP datagram that they have been granted a lock. The lock's record (its queue of
+// holders and waiters in memcached) remains authoritative, because a datagram may be lost, delayed,
+// duplicated or forged. A waiter accepts only datagrams that carry its acquisition id (the random
+// id of its queue entry), so these ids must stay secret.
 #pragma once
 
 #include <atomic>
@@ -38,7 +39,7 @@ class PendingGrant {
   static bool deliver(std::string_view acquisition_id, GrantNotice grant);
 
  private:
-  struct All;
+  struct Registry;
 
   const std::string acquisition_id_;
   const std::function<void()> wake_;
@@ -48,15 +49,15 @@ class PendingGrant {
 
 /// A process's UDP socket for notifications about the locks on one server. Thread-safe.
 ///
-/// The socket is opened when the process first appends to a record on that server or waits for the
-/// response to a release. It is bound to the local address through which this host reaches the
-/// server. If the server is on loopback or a Unix socket, that is the loopback address, which no
-/// other host can reach. A process sends to a loopback address only if it also reaches the server
-/// over loopback.
+/// The socket is opened when the process first appends to a lock's queue on that server or waits
+/// for the response to a release. It is bound to the local address through which this host reaches
+/// the server. If the server is on loopback or a Unix socket, that is the loopback address, which
+/// no other host can reach. A process sends to a loopback address only if it also reaches the
+/// server over loopback.
 ///
 /// The socket has no dedicated thread. One of the waiting threads reads it and wakes the others
-/// (the leader/followers pattern). For acquires from event loops, a background thread that runs
-/// their steps reads it. A holder also reads it when it releases.
+/// (the leader/followers pattern). Acquires from event loops have no waiting thread, so the
+/// background thread that runs them reads it. A holder also reads it when it releases.
 class NotificationSocket : public std::enable_shared_from_this<NotificationSocket> {
  public:
   NotificationSocket() = default;
@@ -64,9 +65,10 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   NotificationSocket(const NotificationSocket&) = delete;
   NotificationSocket& operator=(const NotificationSocket&) = delete;
 
-  /// Returns this process's notification address in the format used in records, or `-` if the
-  /// process cannot be notified. Opens the socket if necessary. `peer` is the server's numeric
-  /// address or the path of its Unix socket.
+  /// Returns the address at which this process receives notifications, in the format that is stored
+  /// in memcached (`7f000001.5000` for 127.0.0.1:5000), or `-` if the process cannot be notified.
+  /// Opens the socket if necessary. `peer` is the server's numeric address or the path of its Unix
+  /// socket.
   [[nodiscard]] std::string address(const std::string& peer);
   /// Like address(), but never opens the socket.
   [[nodiscard]] std::string known_address() const;
@@ -79,7 +81,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// Tells a holder that a waiter is queued behind it, which saves the holder a request when it
   /// releases. Does not block.
   void notify_of_waiter(const Entry& holder);
-  /// Whether this holder was notified of a waiter since the last call.
+  /// Returns whether the holder with this acquisition id was told since the last call that a waiter
+  /// is queued behind it.
   [[nodiscard]] bool take_waiter_notice(const std::string& holder);
 
   /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
@@ -87,15 +90,17 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// Whether other processes can notify this one. Always false before the first address() call. If
   /// the socket fails or this host's address changes, a later address() call opens a new socket, at
   /// most once every 5 s.
-  [[nodiscard]] bool is_open() const { return opened_.load(); }
-  /// Whether most recent notifications have arrived, in which case waiters can poll less often.
-  [[nodiscard]] bool is_trusted() const { return is_open() && missed_.load() < too_many_missed; }
+  [[nodiscard]] bool is_open() const { return has_channel_.load(); }
+  /// Whether notifications have been arriving reliably, in which case waiters can poll less often.
+  [[nodiscard]] bool is_trusted() const {
+    return is_open() && miss_score_.load() < unreliable_miss_score;
+  }
   /// Records that a notification has arrived.
   void note_notified();
   /// Records that a waiter discovered its grant by polling, so the notification was missed.
   void note_missed_notification();
   /// Returns how many notifications came too late for their waiters since the last call.
-  [[nodiscard]] unsigned take_late_count() { return late_.exchange(0); }
+  [[nodiscard]] unsigned take_late_count() { return late_notification_count_.exchange(0); }
 
   /// A thread that is waiting for a notification. One Reader reads the socket on behalf of all.
   class Reader {
@@ -118,29 +123,30 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void receive_now();
 
  private:
-  // A missed notification adds 2 to `missed_`, and a received one subtracts 1. Waiters therefore
-  // stop relying on notifications when more than a third are missed.
-  static constexpr int too_many_missed = 5;
-  static constexpr int max_missed = 8;
-  static constexpr std::chrono::seconds retry_pause{5};
+  // A missed notification adds 2 to `miss_score_`, and a received one subtracts 1. The score
+  // therefore rises when more than a third are missed, and waiters stop relying on notifications at
+  // this value.
+  static constexpr int unreliable_miss_score = 5;
+  static constexpr int max_miss_score = 8;
+  static constexpr std::chrono::seconds reopen_interval{5};
 
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
-  void renew(const std::string& peer) MCL_REQUIRES(channel_mutex_);
+  void open_or_rebind_channel(const std::string& peer) MCL_REQUIRES(channel_mutex_);
   void close_channel(const std::shared_ptr<Channel>& broken);
-  [[nodiscard]] int sender(int family);
+  [[nodiscard]] int sending_socket(int family);
   void send(std::string_view notify_address, const std::string& message);
-  enum class Until { first_grant, empty };
-  void deliver(int socket, Until until);
-  void note_queued(std::string_view holder);
+  enum class ReadUntil { first_grant, empty };
+  void read_and_deliver(int socket, ReadUntil until);
+  void record_waiter_notice(std::string_view holder);
 
   const bool is_off_ = notifications_disabled();
-  std::atomic<bool> opened_{false};  // Whether channel_ is set. Readable without the mutex.
-  std::atomic<int> missed_{0};
-  std::atomic<unsigned> late_{0};
+  std::atomic<bool> has_channel_{false};  // Whether channel_ is set. Readable without the mutex.
+  std::atomic<int> miss_score_{0};
+  std::atomic<unsigned> late_notification_count_{0};
   mutable Mutex channel_mutex_;  // No other mutex may be locked while this one is held.
   std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
-  // The earliest time for the next attempt to open a channel.
+  // The earliest time for the next attempt to open the receiving socket.
   Clock::time_point next_open_attempt_ MCL_GUARDED_BY(channel_mutex_){};
   Mutex mutex_;
   std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // The first one reads the socket.

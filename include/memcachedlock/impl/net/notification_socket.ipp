@@ -29,25 +29,25 @@
 namespace memcachedlock::detail {
 
 /// The pending grants of this process, by acquisition id.
-struct PendingGrant::All {
+struct PendingGrant::Registry {
   Mutex mutex;
   std::map<std::string, PendingGrant*, std::less<>> by_acquisition_id MCL_GUARDED_BY(mutex);
 
-  static All& instance() {
-    static constinit PerProcessForever<All> all;
+  static Registry& instance() {
+    static constinit PerProcessForever<Registry> all;
     return all.get();
   }
 };
 
 PendingGrant::PendingGrant(std::string acquisition_id, std::function<void()> wake)
     : acquisition_id_(std::move(acquisition_id)), wake_(std::move(wake)) {
-  All& all = All::instance();
+  Registry& all = Registry::instance();
   const MutexLock lock(all.mutex);
   all.by_acquisition_id[acquisition_id_] = this;
 }
 
 PendingGrant::~PendingGrant() {
-  All& all = All::instance();
+  Registry& all = Registry::instance();
   const MutexLock lock(all.mutex);
   const auto found = all.by_acquisition_id.find(acquisition_id_);
   if (found != all.by_acquisition_id.end() && found->second == this)
@@ -65,7 +65,7 @@ std::optional<GrantNotice> PendingGrant::take() {
 }
 
 bool PendingGrant::deliver(std::string_view acquisition_id, GrantNotice grant) {
-  All& all = All::instance();
+  Registry& all = Registry::instance();
   const MutexLock lock(all.mutex);
   const auto found = all.by_acquisition_id.find(acquisition_id);
   if (found == all.by_acquisition_id.end()) return false;
@@ -89,7 +89,7 @@ struct SocketAddress {
   [[nodiscard]] sockaddr* get() { return reinterpret_cast<sockaddr*>(&storage); }
   [[nodiscard]] int family() const { return storage.ss_family; }
 
-  [[nodiscard]] bool is_local() const;
+  [[nodiscard]] bool is_loopback() const;
 
   static SocketAddress of(const in_addr& host, in_port_t port) {
     sockaddr_in address{};
@@ -117,33 +117,34 @@ struct SocketAddress {
 };
 
 template <class Address>
-Address as(const SocketAddress& endpoint) {
+Address to_sockaddr(const SocketAddress& endpoint) {
   Address address;
   std::memcpy(&address, &endpoint.storage, sizeof address);
   return address;
 }
 
-bool SocketAddress::is_local() const {
+bool SocketAddress::is_loopback() const {
   constexpr std::uint32_t loopback_net = 127;
   if (family() == AF_INET)
-    return ntohl(as<sockaddr_in>(*this).sin_addr.s_addr) >> 24U == loopback_net;
-  const in6_addr host = as<sockaddr_in6>(*this).sin6_addr;
+    return ntohl(to_sockaddr<sockaddr_in>(*this).sin_addr.s_addr) >> 24U == loopback_net;
+  const in6_addr host = to_sockaddr<sockaddr_in6>(*this).sin6_addr;
   return IN6_IS_ADDR_LOOPBACK(&host);
 }
 
-/// Formats an address as it appears in a record: the IP address in hex, a dot, and the port.
+/// Formats an address as it is stored in memcached: the IP address in hex, a dot, and the port. For
+/// example, 127.0.0.1:5000 becomes `7f000001.5000`.
 std::string encode(const SocketAddress& endpoint) {
-  const auto joined = [](const auto& host, in_port_t port) {
+  const auto format_host_and_port = [](const auto& host, in_port_t port) {
     std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
     std::memcpy(bytes.data(), &host, sizeof host);
     return fmt::format("{:02x}.{}", fmt::join(bytes, ""), ntohs(port));
   };
   if (endpoint.family() == AF_INET) {
-    const auto address = as<sockaddr_in>(endpoint);
-    return joined(address.sin_addr, address.sin_port);
+    const auto address = to_sockaddr<sockaddr_in>(endpoint);
+    return format_host_and_port(address.sin_addr, address.sin_port);
   }
-  const auto address = as<sockaddr_in6>(endpoint);
-  return joined(address.sin6_addr, address.sin6_port);
+  const auto address = to_sockaddr<sockaddr_in6>(endpoint);
+  return format_host_and_port(address.sin6_addr, address.sin6_port);
 }
 
 std::optional<SocketAddress> decode(std::string_view text) {
@@ -169,11 +170,13 @@ std::optional<SocketAddress> decode(std::string_view text) {
   return SocketAddress::of(host, htons(*port));
 }
 
-std::string host_of(std::string_view address) {
+std::string encoded_host_of(std::string_view address) {
   return std::string(address.substr(0, address.find('.')));
 }
 
-int make_socket(int family) { return socket(family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0); }
+int make_udp_socket(int family) {
+  return socket(family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+}
 
 /// Returns the local address through which this host reaches `peer`, with port 0 so that bind()
 /// picks a free port. Connecting a UDP socket selects the route without sending a packet.
@@ -185,18 +188,20 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
   addrinfo* found = nullptr;
   if (getaddrinfo(peer.c_str(), "9", &hints, &found) != 0) return std::nullopt;
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
-  const int probe = make_socket(found->ai_family);
-  if (probe < 0) return std::nullopt;
+  const int route_probe_socket = make_udp_socket(found->ai_family);
+  if (route_probe_socket < 0) return std::nullopt;
   SocketAddress endpoint;
   endpoint.size = sizeof endpoint.storage;
-  const bool known = connect(probe, found->ai_addr, found->ai_addrlen) == 0 &&
-                     getsockname(probe, endpoint.get(), &endpoint.size) == 0;
-  close(probe);
-  if (!known) return std::nullopt;
-  if (endpoint.family() == AF_INET) return SocketAddress::of(as<sockaddr_in>(endpoint).sin_addr, 0);
-  const auto address = as<sockaddr_in6>(endpoint);
-  // An address with a scope id is useless to other hosts, which number their interfaces
-  // differently.
+  const bool has_local_address =
+      connect(route_probe_socket, found->ai_addr, found->ai_addrlen) == 0 &&
+      getsockname(route_probe_socket, endpoint.get(), &endpoint.size) == 0;
+  close(route_probe_socket);
+  if (!has_local_address) return std::nullopt;
+  if (endpoint.family() == AF_INET)
+    return SocketAddress::of(to_sockaddr<sockaddr_in>(endpoint).sin_addr, 0);
+  const auto address = to_sockaddr<sockaddr_in6>(endpoint);
+  // A link-local IPv6 address is useless to other hosts, because its scope id is an interface
+  // number that is valid only on this host.
   if (endpoint.family() != AF_INET6 || address.sin6_scope_id != 0) return std::nullopt;
   return SocketAddress::of(address.sin6_addr, 0);
 }
@@ -206,17 +211,17 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
 /// The receiving socket, and a self-pipe that interrupts a poll() on it.
 struct NotificationSocket::Channel {
   /// Leaves `address` empty if any system call fails.
-  explicit Channel(SocketAddress endpoint) : socket(make_socket(endpoint.family())) {
+  explicit Channel(SocketAddress endpoint) : socket(make_udp_socket(endpoint.family())) {
     if (socket < 0 || pipe2(wake_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
     if (bind(socket, endpoint.get(), endpoint.size) != 0 ||
         getsockname(socket, endpoint.get(), &endpoint.size) != 0)
       return;
     address = encode(endpoint);
-    is_local = endpoint.is_local();
+    is_loopback = endpoint.is_loopback();
   }
   ~Channel() {
     for (const int end : {socket, wake_pipe[0], wake_pipe[1]}) {
-      if (end >= 0 && !is_disowned) close(end);
+      if (end >= 0 && !was_closed_by_application) close(end);
     }
   }
   Channel(const Channel&) = delete;
@@ -230,10 +235,10 @@ struct NotificationSocket::Channel {
   int socket;
   int wake_pipe[2] = {-1, -1};  // The read end and the write end of the pipe.
   std::string address;          // Empty if the channel could not be opened.
-  bool is_local = false;        // Whether the socket is bound to a loopback address.
+  bool is_loopback = false;     // Whether the socket is bound to a loopback address.
   // Set if the application has closed these descriptors. Their numbers may have been reused, so the
   // destructor must not close them.
-  std::atomic<bool> is_disowned{false};
+  std::atomic<bool> was_closed_by_application{false};
 };
 
 NotificationSocket::~NotificationSocket() {
@@ -253,9 +258,9 @@ std::string NotificationSocket::address(const std::string& peer) {
   if (is_off_) return "-";
   const MutexLock lock(channel_mutex_);
   const auto now = Clock::now();
-  if ((!channel_ || missed_.load() >= too_many_missed) && now >= next_open_attempt_) {
-    next_open_attempt_ = now + retry_pause;
-    renew(peer);
+  if ((!channel_ || miss_score_.load() >= unreliable_miss_score) && now >= next_open_attempt_) {
+    next_open_attempt_ = now + reopen_interval;
+    open_or_rebind_channel(peer);
   }
   return channel_ ? channel_->address : "-";
 }
@@ -266,33 +271,33 @@ std::string NotificationSocket::known_address() const {
   return current_channel ? current_channel->address : "-";
 }
 
-/// Opens the channel, or replaces it if this host's address has changed.
-void NotificationSocket::renew(const std::string& peer) {
+/// Opens the receiving socket, or replaces it if this host's address has changed.
+void NotificationSocket::open_or_rebind_channel(const std::string& peer) {
   const auto endpoint = local_address(peer);
   if (!endpoint) return;
-  const std::string host = host_of(encode(*endpoint));
-  if (channel_ && host_of(channel_->address) == host) return;
+  const std::string host = encoded_host_of(encode(*endpoint));
+  if (channel_ && encoded_host_of(channel_->address) == host) return;
   auto created = std::make_shared<Channel>(*endpoint);
   if (created->address.empty()) return;
-  missed_.store(0);
-  opened_.store(true);
+  miss_score_.store(0);
+  has_channel_.store(true);
   if (const auto previous = std::exchange(channel_, std::move(created))) previous->interrupt();
 }
 
-/// Closes a broken channel. Otherwise every poll() on it would return immediately, and waiters
-/// would spin.
+/// Closes the receiving socket after an error. Otherwise every poll() on it would return
+/// immediately, and waiters would spin.
 void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
   const MutexLock lock(channel_mutex_);
   if (channel_ != broken) return;
   channel_.reset();
-  opened_.store(false);
-  next_open_attempt_ = Clock::now() + retry_pause;
+  has_channel_.store(false);
+  next_open_attempt_ = Clock::now() + reopen_interval;
 }
 
-int NotificationSocket::sender(int family) {
+int NotificationSocket::sending_socket(int family) {
   const MutexLock lock(mutex_);
   int& descriptor = family == AF_INET ? ipv4_sender_ : ipv6_sender_;
-  if (descriptor < 0) descriptor = make_socket(family);
+  if (descriptor < 0) descriptor = make_udp_socket(family);
   return descriptor;
 }
 
@@ -307,13 +312,13 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
 
 void NotificationSocket::notify_of_waiter(const Entry& holder) {
   if (belongs_to_this_process(holder.acquisition_id)) {
-    note_queued(holder.acquisition_id);
+    record_waiter_notice(holder.acquisition_id);
   } else if (!is_off_) {
     send(holder.notify_address, WaiterArrivedMessage::encode(holder.acquisition_id));
   }
 }
 
-void NotificationSocket::note_queued(std::string_view holder) {
+void NotificationSocket::record_waiter_notice(std::string_view holder) {
   // Dropping the oldest notice is safe, because it only costs that holder one more request on
   // release.
   constexpr std::size_t max_count = 64;
@@ -338,24 +343,24 @@ void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
 void NotificationSocket::send(std::string_view notify_address, const std::string& message) {
   const auto endpoint = decode(notify_address);
   if (!endpoint) return;
-  // A loopback address in a record refers to the server's host. That is our host only if this
-  // process also reaches the server over loopback.
-  if (endpoint->is_local()) {
+  // A process that advertises a loopback address runs on the memcached server's host. We are on the
+  // same host only if we also reach the server over loopback.
+  if (endpoint->is_loopback()) {
     const auto current_channel = channel();
-    if (!current_channel || !current_channel->is_local) return;
+    if (!current_channel || !current_channel->is_loopback) return;
   }
-  const int sender_socket = sender(endpoint->family());
+  const int sender_socket = sending_socket(endpoint->family());
   if (message.size() > GrantMessage::max_size || sender_socket < 0) return;
   (void)sendto(sender_socket, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL,
                endpoint->get(), endpoint->size);
 }
 
 void NotificationSocket::note_missed_notification() {
-  if (missed_.load() < max_missed) missed_.fetch_add(2);
+  if (miss_score_.load() < max_miss_score) miss_score_.fetch_add(2);
 }
 
 void NotificationSocket::note_notified() {
-  if (missed_.load() > 0) missed_.fetch_sub(1);
+  if (miss_score_.load() > 0) miss_score_.fetch_sub(1);
 }
 
 bool NotificationSocket::add_reader(Reader& reader) {
@@ -375,34 +380,36 @@ void NotificationSocket::remove_reader(Reader& reader) {
 void NotificationSocket::receive(Clock::time_point until) {
   const auto current_channel = channel();
   if (!current_channel) return;
-  std::array<pollfd, 2> watched{pollfd{current_channel->socket, POLLIN, 0},
-                                pollfd{current_channel->wake_pipe[0], POLLIN, 0}};
+  std::array<pollfd, 2> poll_entries{pollfd{current_channel->socket, POLLIN, 0},
+                                     pollfd{current_channel->wake_pipe[0], POLLIN, 0}};
   const auto remaining = std::max<Clock::duration>(until - Clock::now(), Clock::duration(0));
   const auto seconds = std::chrono::floor<std::chrono::seconds>(remaining);
   const timespec limit{static_cast<std::time_t>(seconds.count()),
                        static_cast<long>((remaining - seconds).count())};
-  const int ready = ppoll(watched.data(), watched.size(), &limit, nullptr);
+  const int ready = ppoll(poll_entries.data(), poll_entries.size(), &limit, nullptr);
   if (ready < 0 && errno != EINTR) {
     close_channel(current_channel);
     return;
   }
   if (ready <= 0) return;
   constexpr short error_events = POLLERR | POLLHUP | POLLNVAL;
-  const auto events = static_cast<short>(watched[0].revents | watched[1].revents);
-  if ((watched[1].revents & POLLIN) != 0) {
+  const auto events = static_cast<short>(poll_entries[0].revents | poll_entries[1].revents);
+  if ((poll_entries[1].revents & POLLIN) != 0) {
     std::array<char, 64> bytes;  // NOLINT(*-member-init)
     // Read only once. The application may have closed the pipe and reused its number for a blocking
     // descriptor, on which a second read would hang.
     [[maybe_unused]] const ssize_t count =
         read(current_channel->wake_pipe[0], bytes.data(), bytes.size());
   }
-  if ((watched[0].revents & POLLIN) != 0) deliver(current_channel->socket, Until::first_grant);
-  if ((events & (POLLNVAL | POLLHUP)) != 0) current_channel->is_disowned.store(true);
+  if ((poll_entries[0].revents & POLLIN) != 0)
+    read_and_deliver(current_channel->socket, ReadUntil::first_grant);
+  if ((events & (POLLNVAL | POLLHUP)) != 0) current_channel->was_closed_by_application.store(true);
   if ((events & error_events) != 0) close_channel(current_channel);
 }
 
-/// Reads at most 64 messages, so that a flood does not keep the thread from polling the lock.
-void NotificationSocket::deliver(int socket, Until until) {
+/// Reads and delivers at most 64 datagrams, so that a flood of them does not keep this thread from
+/// polling memcached for its own lock.
+void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
   constexpr int max_count = 64;
   for (int count = 0; count < max_count; ++count) {
     std::array<char, GrantMessage::max_size + 1> bytes;  // NOLINT(*-member-init)
@@ -410,21 +417,22 @@ void NotificationSocket::deliver(int socket, Until until) {
     if (size < 0) break;
     const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
     if (const auto holder = WaiterArrivedMessage::decode(text, process_random_id()))
-      note_queued(*holder);
+      record_waiter_notice(*holder);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
     if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {
-      if (until == Until::first_grant) return;
+      if (until == ReadUntil::first_grant) return;
       continue;
     }
     // The waiter no longer exists, but the late message still shows that notifications get through.
     note_notified();
-    late_.fetch_add(1);
+    late_notification_count_.fetch_add(1);
   }
 }
 
 void NotificationSocket::receive_now() {
-  if (const auto current_channel = channel()) deliver(current_channel->socket, Until::empty);
+  if (const auto current_channel = channel())
+    read_and_deliver(current_channel->socket, ReadUntil::empty);
 }
 
 void NotificationSocket::interrupt() noexcept {

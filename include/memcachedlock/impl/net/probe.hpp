@@ -28,8 +28,9 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options,
                                                std::chrono::milliseconds limit);
 
-/// Like identify_service(), but for a failure that counts as an outage whatever its cause, so the
-/// result is always transient. Takes at most a twentieth of `operation_timeout`.
+/// Like identify_service(), but for a caller that reports the server as unavailable whatever the
+/// probe finds, so the result is always marked as transient. Takes at most a twentieth of
+/// `operation_timeout`.
 std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
                                              const ClientOptions& options);
 

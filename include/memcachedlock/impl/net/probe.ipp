@@ -18,8 +18,9 @@ namespace {
 using namespace std::string_view_literals;
 
 /// The server to probe and the deadline for the whole probe.
-struct Target {
-  Target(const ServerAddress& server, const ClientOptions& options, std::chrono::milliseconds limit)
+struct ProbeTarget {
+  ProbeTarget(const ServerAddress& server, const ClientOptions& options,
+              std::chrono::milliseconds limit)
       : address(server), tls(tls_options_for(address, options)), deadline(Clock::now() + limit) {}
   const ServerAddress& address;
   const std::optional<TlsOptions> tls;
@@ -29,7 +30,7 @@ struct Target {
 /// Sends `request` on a new connection and returns the first bytes of the response, or the whole
 /// response if it is a node list. Returns "" if the server closed the connection without
 /// responding, and nullopt if it reset the connection.
-std::optional<std::string> query_unless_reset(const Target& target, std::string_view request) {
+std::optional<std::string> query_unless_reset(const ProbeTarget& target, std::string_view request) {
   const auto deadline = target.deadline;
   const auto remaining = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
   if (remaining.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
@@ -50,69 +51,69 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
 
 /// Like query_unless_reset(), but treats a reset as an empty response, because a server may reset
 /// the connection when it does not understand the request.
-std::string query(const Target& target, std::string_view request) {
+std::string query(const ProbeTarget& target, std::string_view request) {
   return query_unless_reset(target, request).value_or("");
 }
 
-constexpr const char* proxy_text =
+constexpr const char* unsuitable_proxy_message =
     "is a proxy that does not forward every command that locks need, or that routes to several "
     "servers: use the addresses of the memcached servers behind it";
 
-// This message is tentative because a connection can also break by chance, so a missing response
-// does not prove that the server is a proxy.
-constexpr const char* closing_text =
+// This message only suggests that the server is a proxy, because a connection can also break by
+// chance.
+constexpr const char* closes_on_some_commands_message =
     "it responds to some commands and closes the connection on others; if it is a proxy, use the "
     "addresses of the memcached servers behind it";
 
-constexpr const char* reset_text =
+constexpr const char* connection_reset_message =
     "some of its connections are reset; check memcached and the network";
 
-// Padded to at least the size of a binary protocol header, so that a binary-only memcached does not
-// wait for more bytes.
-constexpr std::string_view padded_version = "version                \r\n";
+// The `version` command, padded to at least the size of a binary protocol header, so that a
+// binary-only memcached does not wait for more bytes.
+constexpr std::string_view padded_version_request = "version                \r\n";
 
 constexpr std::string_view list_sasl_mechanisms =
     "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
-constexpr const char* no_login_text =
+constexpr const char* auth_not_supported_message =
     "it does not accept authentication; start memcached with -S, or unset ClientOptions::sasl_user";
 
-constexpr const char* only_binary_text =
+constexpr const char* binary_only_message =
     "it responded only in the binary protocol; if this persists, choose Protocol::binary, or start "
     "it with another protocol (-B)";
 
 // A TLS 1.2 ClientHello. Every TLS server responds to it, if only with an alert.
-constexpr std::string_view tls_hello =
+constexpr std::string_view tls_client_hello =
     "\x16\x03\x01\0\x2f\x01\0\0\x2b\x03\x03"
     "0123456789abcdef0123456789abcdef"
     "\0\0\x04\xc0\x2f\0\x9c\x01\0"sv;
 
-ServiceProblem transient(std::string text) {
+ServiceProblem transient_problem(std::string text) {
   return {.text = std::move(text), .is_transient = true};
 }
 
-constexpr const char* tls_text =
+constexpr const char* tls_required_message =
     "requires TLS, which this client does not use: set ClientOptions::tls, or set "
     "MEMCACHEDLOCK_TLS=on for the command-line tool and MemcachedClient::from_environment()";
 
-bool speaks_tls(const Target& target) {
-  const std::string response = query(target, tls_hello);
+bool speaks_tls(const ProbeTarget& target) {
+  const std::string response = query(target, tls_client_hello);
   return response.starts_with('\x15') || response.starts_with('\x16');
 }
 
 /// Returns whether the server requires SASL authentication, or nullopt if it does not respond in
 /// the binary protocol.
-std::optional<bool> requires_auth(const Target& target) {
-  constexpr std::size_t status = 7;
+std::optional<bool> requires_auth(const ProbeTarget& target) {
+  constexpr std::size_t status_offset = 7;
   constexpr char unknown_command = '\x81';
   const std::string response = query(target, list_sasl_mechanisms);
-  if (!response.starts_with('\x81') || response.size() <= status) return std::nullopt;
-  return response[status] != unknown_command;
+  if (!response.starts_with('\x81') || response.size() <= status_offset) return std::nullopt;
+  return response[status_offset] != unknown_command;
 }
 
 /// Describes the service that sent this response to `version`. Returns null if it may be a usable
 /// memcached.
-const char* wrong_service(std::string_view response) {
+const char* describe_wrong_service(std::string_view response) {
   if (response.starts_with("CLIENT_ERROR unauthenticated")) {
     return "requires text protocol authentication (-Y), which libmemcached does not support: use "
            "SASL (-S), or a separate memcached without -Y for locks";
@@ -130,55 +131,59 @@ const char* wrong_service(std::string_view response) {
 
 /// Checks for a protocol or authentication mismatch between the server and a binary protocol
 /// client.
-std::optional<ServiceProblem> check_binary(const Target& target, const ClientOptions& options,
-                                           bool speaks_text) try {
+std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& target,
+                                                         const ClientOptions& options,
+                                                         bool speaks_text) try {
   const auto needs_auth = requires_auth(target);
   if (!needs_auth || target.address.is_unix_socket()) return std::nullopt;
   const bool has_user = !options.sasl_user.empty();
   if (*needs_auth && !has_user) return ServiceProblem{auth_required_message};
-  if (!*needs_auth && has_user) return transient(no_login_text);
+  if (!*needs_auth && has_user) return transient_problem(auth_not_supported_message);
   return std::nullopt;
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
-  return transient(
+  return transient_problem(
       "it responded in time only in the text protocol; if this persists, start it with another "
       "protocol (-B)");
 }
 
 /// Tries other protocols to identify a server that closed the connection in response to `version`.
-ServiceProblem identify_after_close(const Target& target, bool was_reset) {
+ServiceProblem diagnose_with_other_protocols(const ProbeTarget& target, bool was_reset) {
   if (const auto needs_auth = requires_auth(target))
-    return transient(*needs_auth ? fmt::format("it {}", auth_required_message) : only_binary_text);
-  if (speaks_tls(target)) return {tls_text};
+    return transient_problem(*needs_auth ? fmt::format("it {}", auth_required_message)
+                                         : binary_only_message);
+  if (speaks_tls(target)) return {tls_required_message};
   if (!query(target, "get memcachedlock\r\n").empty())
-    return transient(was_reset ? reset_text : closing_text);
-  return transient(
+    return transient_problem(was_reset ? connection_reset_message
+                                       : closes_on_some_commands_message);
+  return transient_problem(
       "it closes every connection without responding, like a tunnel whose server is down; check "
       "memcached and the tunnel's log");
 }
 
 /// Diagnoses a service that closed the connection without responding to `version`.
-std::optional<ServiceProblem> identify_silent_service(const Target& target,
-                                                      const ClientOptions& options,
-                                                      bool was_reset) {
+std::optional<ServiceProblem> diagnose_closed_connection(const ProbeTarget& target,
+                                                         const ClientOptions& options,
+                                                         bool was_reset) {
   if (options.protocol == Protocol::binary)
-    return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
+    return speaks_tls(target) ? std::optional(ServiceProblem{tls_required_message}) : std::nullopt;
 
-  const ServiceProblem problem = identify_after_close(target, was_reset);
+  const ServiceProblem problem = diagnose_with_other_protocols(target, was_reset);
   // If memcached has recovered in the meantime, the diagnosis above is wrong, so check again.
-  const bool has_recovered = !query(target, padded_version).empty();
+  const bool has_recovered = !query(target, padded_version_request).empty();
   return has_recovered ? std::nullopt : std::optional(problem);
 }
 
 /// Uses `stats` to tell memcached from a proxy, because both respond to `version`.
-std::optional<ServiceProblem> check_statistics(const Target& target, const std::string& version) {
+std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
+                                                      const std::string& version) {
   const auto statistics = query_unless_reset(target, "stats\r\n");
-  if (!statistics) return transient(reset_text);
-  if (statistics->empty()) return transient(closing_text);
+  if (!statistics) return transient_problem(connection_reset_message);
+  if (statistics->empty()) return transient_problem(closes_on_some_commands_message);
 
   const bool is_proxy = version.find("mcrouter") != std::string::npos ||
                         statistics->find("STAT proxy_conn_requests ") != std::string::npos;
-  return is_proxy ? std::optional(ServiceProblem{proxy_text}) : std::nullopt;
+  return is_proxy ? std::optional(ServiceProblem{unsuitable_proxy_message}) : std::nullopt;
 }
 
 }  // namespace
@@ -186,23 +191,26 @@ std::optional<ServiceProblem> check_statistics(const Target& target, const std::
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options,
                                                std::chrono::milliseconds limit) {
-  const Target target(server, options, limit);
+  const ProbeTarget target(server, options, limit);
   try {
-    const auto first = query_unless_reset(target, padded_version);
-    const std::string response = first.value_or("");
-    if (response.starts_with(connection_limit_response)) return transient(connection_limit_message);
-    if (const char* const what = wrong_service(response)) return ServiceProblem{what};
+    const auto version_response = query_unless_reset(target, padded_version_request);
+    const std::string response = version_response.value_or("");
+    if (response.starts_with(connection_limit_response))
+      return transient_problem(connection_limit_message);
+    if (const char* const what = describe_wrong_service(response)) return ServiceProblem{what};
     if (options.protocol == Protocol::binary) {
-      if (auto problem = check_binary(target, options, response.starts_with('V'))) return problem;
+      if (auto problem = diagnose_for_binary_client(target, options, response.starts_with('V')))
+        return problem;
     }
-    if (response.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
-    return response.starts_with('V') ? check_statistics(target, response) : std::nullopt;
+    if (response.empty())
+      return diagnose_closed_connection(target, options, /*was_reset=*/!version_response);
+    return response.starts_with('V') ? detect_proxy_from_stats(target, response) : std::nullopt;
   } catch (const Failure& failure) {
     // After a timeout there is no diagnosis, and the caller throws its original error.
     if (failure.kind == Failure::Kind::misconfigured) return ServiceProblem{failure.what()};
     if (failure.kind == Failure::Kind::not_listening)
       return ServiceProblem{.text = failure.what(), .is_transient = true, .is_not_listening = true};
-    if (failure.kind != Failure::Kind::timeout) return transient(failure.what());
+    if (failure.kind != Failure::Kind::timeout) return transient_problem(failure.what());
   }
   return std::nullopt;
 }
@@ -210,7 +218,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
 std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
                                              const ClientOptions& options) {
   auto cause = identify_service(server, options, options.operation_timeout / 20);
-  if (cause && !cause->is_transient) cause = transient("it " + cause->text);
+  if (cause && !cause->is_transient) cause = transient_problem("it " + cause->text);
   return cause;
 }
 
@@ -220,14 +228,14 @@ bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds 
     return false;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::not_listening;
-  } catch (const std::exception&) {  // no memory
+  } catch (const std::exception&) {  // Out of memory.
     return false;
   }
 }
 
-/// The response is `CONFIG cluster 0 BYTES`, a version, and one line with `HOST|IP|PORT` for each
-/// node. Every node gives the same response, so only the ".cfg." in its host name identifies a
-/// configuration endpoint.
+/// The response to `config get cluster` is `CONFIG cluster 0 BYTES`, a version, and one line with
+/// `HOST|IP|PORT` for each node. Ordinary nodes give the same response, so a configuration endpoint
+/// can be recognized only by the ".cfg." in its host name.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
                                             const ClientOptions& options) {
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
@@ -235,7 +243,8 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   try {
     const std::string alias = resolve_cached(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
-    response = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
+    response =
+        query(ProbeTarget(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // The next regular request reports the failure.
   }
   if (!response.starts_with("CONFIG cluster ")) return std::nullopt;
@@ -243,13 +252,14 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   std::string nodes;
   std::size_t count = 0;
   for (std::string word; words >> word;) {
-    const auto first = word.find('|');
-    const auto second = word.find('|', first + 1);
+    const auto first_separator = word.find('|');
+    const auto second_separator = word.find('|', first_separator + 1);
     // Skip the words that are not nodes, namely the version and END.
-    if (first == std::string::npos || second == std::string::npos) continue;
-    const std::string host = word.substr(0, first);
-    const std::string address = word.substr(first + 1, second - first - 1);
-    const std::string port = word.substr(second + 1);
+    if (first_separator == std::string::npos || second_separator == std::string::npos) continue;
+    const std::string host = word.substr(0, first_separator);
+    const std::string address =
+        word.substr(first_separator + 1, second_separator - first_separator - 1);
+    const std::string port = word.substr(second_separator + 1);
     if (count++ > 0) nodes += ',';
     nodes += fmt::format("{}:{}", host.empty() ? address : host, port);
   }

@@ -34,18 +34,18 @@ struct DnsResponse : Resolved {
 };
 
 /// Caches the last successful DNS response for one name. A forked child inherits the cache.
-class LastResponse {
+class DnsCacheEntry {
  public:
-  explicit LastResponse(std::string host) : host_(std::move(host)) {}
+  explicit DnsCacheEntry(std::string host) : host_(std::move(host)) {}
 
-  static std::shared_ptr<const Resolved> of(const std::string& host) {
-    const LastResponse* const entry =
+  static std::shared_ptr<const Resolved> cached_response(const std::string& host) {
+    const DnsCacheEntry* const entry =
         all().find([&](const auto& cached) { return cached.host_ == host; });
     const MutexLock lock(atfork_mutex);
     return entry != nullptr ? entry->response_ : nullptr;
   }
-  static void keep(const std::string& host, const Resolved& response) {
-    LastResponse& entry =
+  static void store(const std::string& host, const Resolved& response) {
+    DnsCacheEntry& entry =
         all().find_or_add([&](const auto& cached) { return cached.host_ == host; }, host);
     auto next = std::make_shared<const Resolved>(response);
     const MutexLock lock(atfork_mutex);
@@ -53,8 +53,8 @@ class LastResponse {
   }
 
  private:
-  static GrowOnlyList<LastResponse>& all() {
-    static constinit LazyInstance<GrowOnlyList<LastResponse>> list;
+  static GrowOnlyList<DnsCacheEntry>& all() {
+    static constinit LazyInstance<GrowOnlyList<DnsCacheEntry>> list;
     list.make();
     return *list.find();
   }
@@ -65,7 +65,7 @@ class LastResponse {
 
 /// Describes a getaddrinfo() failure. When the process is out of descriptors, the resolver reports
 /// an unknown name, and only its errno (`error`) shows the real cause.
-std::string explain_lookup(int code, int error) {
+std::string explain_lookup_failure(int code, int error) {
   if (is_out_of_descriptors(error)) return explain_errno(error);
   if (code == EAI_NONAME || code == EAI_NODATA)
     return fmt::format("{}; correct it in the server list, DNS or /etc/hosts", gai_strerror(code));
@@ -83,7 +83,7 @@ DnsResponse call_getaddrinfo(const std::string& host, int flags) {
   const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
   DnsResponse response;
   if (code != 0) {
-    response.error = explain_lookup(code, errno);
+    response.error = explain_lookup_failure(code, errno);
     return response;
   }
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
@@ -108,32 +108,32 @@ struct Lookup {
   /// Returns nullopt if the lookup has not finished by `deadline`.
   std::optional<DnsResponse> wait_until(Clock::time_point deadline) {
     const MutexLock lock(mutex);
-    while (!response && Clock::now() < deadline) responded.wait_until(mutex, deadline);
+    while (!response && Clock::now() < deadline) response_ready.wait_until(mutex, deadline);
     return response;
   }
 
-  const Clock::time_point began = Clock::now();
+  const Clock::time_point start_time = Clock::now();
   Mutex mutex;
-  std::condition_variable_any responded;
+  std::condition_variable_any response_ready;
   std::optional<DnsResponse> response MCL_GUARDED_BY(mutex);
 };
 
-struct Lookups {
+struct InFlightLookups {
   Mutex mutex;
   std::map<std::string, std::shared_ptr<Lookup>> in_flight MCL_GUARDED_BY(mutex);
 
-  static Lookups& instance() {
-    static constinit PerProcessForever<Lookups> all;
+  static InFlightLookups& instance() {
+    static constinit PerProcessForever<InFlightLookups> all;
     return all.get();
   }
 
-  /// Starts a lookup or joins the one in flight. Sets `joined` in the latter case, where the result
-  /// may predate a DNS fix.
-  std::shared_ptr<Lookup> begin(const std::string& host, bool& joined) {
+  /// Starts a lookup or joins the one in flight. Sets `did_join_existing` in the latter case, in
+  /// which a failure may be outdated, because DNS may have been fixed since that lookup began.
+  std::shared_ptr<Lookup> start_or_join(const std::string& host, bool& did_join_existing) {
     const MutexLock lock(mutex);
     std::shared_ptr<Lookup>& lookup = in_flight[host];
-    joined = lookup != nullptr;
-    if (joined) return lookup;
+    did_join_existing = lookup != nullptr;
+    if (did_join_existing) return lookup;
     lookup = std::make_shared<Lookup>();
     try {
       // The new thread inherits this mask, so signals go to the application's threads.
@@ -156,7 +156,7 @@ struct Lookups {
       try {
         // Avoid AI_ADDRCONFIG, which drops 127.0.0.1 on a host whose other addresses are all IPv6.
         response = call_getaddrinfo(host, AI_CANONNAME);
-        if (!response.addresses.empty()) LastResponse::keep(host, response);
+        if (!response.addresses.empty()) DnsCacheEntry::store(host, response);
       } catch (const std::exception&) {
         response.error = "out of memory";
       }
@@ -170,7 +170,7 @@ struct Lookups {
       const MutexLock lock(lookup.mutex);
       lookup.response = std::move(response);
     }
-    lookup.responded.notify_all();
+    lookup.response_ready.notify_all();
   }
 };
 
@@ -191,8 +191,9 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
   }
   const auto deadline = Clock::now() + limit;
   for (;;) {
-    bool joined = false;
-    auto response = Lookups::instance().begin(host, joined)->wait_until(deadline);
+    bool did_join_existing = false;
+    auto response =
+        InFlightLookups::instance().start_or_join(host, did_join_existing)->wait_until(deadline);
     if (!response) {
       throw Failure(
           Failure::Kind::timeout,
@@ -201,7 +202,7 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
               host, limit.count()));
     }
     if (!response->addresses.empty()) return *std::move(response);
-    if (joined) continue;
+    if (did_join_existing) continue;
     throw Failure(Failure::Kind::unknown_host,
                   fmt::format("the name \"{}\" does not resolve: {}", host, response->error));
   }
@@ -209,12 +210,12 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
 
 Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit) {
   constexpr std::chrono::milliseconds max_refresh_wait{20};
-  const auto last = LastResponse::of(host);
+  const auto last = DnsCacheEntry::cached_response(host);
   if (!last) return resolve(host, limit);
   try {
-    bool joined = false;
-    const auto lookup = Lookups::instance().begin(host, joined);
-    auto response = lookup->wait_until(lookup->began + std::min(limit, max_refresh_wait));
+    bool did_join_existing = false;
+    const auto lookup = InFlightLookups::instance().start_or_join(host, did_join_existing);
+    auto response = lookup->wait_until(lookup->start_time + std::min(limit, max_refresh_wait));
     if (response && !response->addresses.empty()) return *std::move(response);
   } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }

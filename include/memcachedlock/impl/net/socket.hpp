@@ -14,7 +14,8 @@
 
 namespace memcachedlock::detail {
 
-/// memcached sends this at its connection limit, before any request and without TLS.
+/// memcached sends this response when it has reached its connection limit. It does so in plaintext
+/// even on a TLS port, and without waiting for a request.
 inline constexpr std::string_view connection_limit_response = "ERROR Too many open connections";
 inline constexpr const char* connection_limit_message =
     "it has reached its connection limit; raise memcached's limit (-c), or lower "

@@ -33,18 +33,19 @@ Descriptor connect_to(const sockaddr* address, socklen_t length, milliseconds li
     socklen_t size = sizeof error;
     getsockopt(created.get(), SOL_SOCKET, SO_ERROR, &error, &size);
   }
-  // ECONNRESET means that the connection was established and then reset, so treat it like a reset
-  // that arrives a moment later.
+  // ECONNRESET means that the connection was established and then reset. Return the socket anyway,
+  // so that the next read or write finds it closed, as if the reset had arrived a moment later.
   if (error != 0 && error != ECONNRESET) raise_errno(error);
   return created;
 }
 
-Descriptor connect_to(const std::string& numeric, std::uint16_t port, milliseconds limit) {
+Descriptor connect_to(const std::string& numeric_host, std::uint16_t port, milliseconds limit) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
   addrinfo* found = nullptr;
-  const int code = getaddrinfo(numeric.c_str(), fmt::format("{}", port).c_str(), &hints, &found);
+  const int code =
+      getaddrinfo(numeric_host.c_str(), fmt::format("{}", port).c_str(), &hints, &found);
   if (code != 0) throw Failure(Failure::Kind::disconnected, gai_strerror(code));
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
   return connect_to(found->ai_addr, found->ai_addrlen, limit);
@@ -56,15 +57,15 @@ Descriptor connect_to(const std::string& numeric, std::uint16_t port, millisecon
 std::pair<std::string, Descriptor> connect_to_first(const std::vector<std::string>& addresses,
                                                     std::uint16_t port,
                                                     Clock::time_point deadline) {
-  std::optional<Failure> first;
+  std::optional<Failure> first_failure;
   for (std::size_t index = 0;; ++index) {
     const auto remaining = std::chrono::ceil<milliseconds>(deadline - Clock::now());
     const auto addresses_left = static_cast<milliseconds::rep>(addresses.size() - index);
     try {
       return {addresses[index], connect_to(addresses[index], port, remaining / addresses_left)};
     } catch (const Failure& failure) {
-      if (!first) first = failure;
-      if (addresses_left == 1) throw Failure(*first);
+      if (!first_failure) first_failure = failure;
+      if (addresses_left == 1) throw Failure(*first_failure);
     }
   }
 }
@@ -76,7 +77,7 @@ std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::ti
 
 /// Throws a specific Failure for some plaintext responses to a TLS handshake, because OpenSSL
 /// reports the same error for all of them.
-void check_first_response(std::string_view bytes) {
+void reject_plaintext_response(std::string_view bytes) {
   if (bytes.empty() || bytes.front() < ' ') return;
   if (bytes.starts_with(connection_limit_response))
     throw Failure(Failure::Kind::disconnected, connection_limit_message);
@@ -119,7 +120,7 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
     descriptor_.wait(POLLIN, deadline);
     std::string bytes;
     is_open = descriptor_.receive_now(bytes);
-    if (is_first) check_first_response(bytes);
+    if (is_first) reject_plaintext_response(bytes);
     is_open = is_open && tls_->decrypt(bytes, discarded);
   }
 } catch (const Failure& failure) {

@@ -28,7 +28,7 @@ class OpenSslScope : private ForkBlocker, public OpenSslExitGuard {
 /// Returns the context for new connections. Keeps returning the previous context while changed
 /// files are unusable, for example when a certificate has been replaced but its key has not. Throws
 /// Failure.
-std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& in_openssl);
+std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& openssl_scope);
 
 /// Returns the options with absolute paths, because the process may change its working directory.
 /// Throws InvalidOption if the options or their files are unusable.

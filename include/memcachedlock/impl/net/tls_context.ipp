@@ -28,13 +28,13 @@ namespace {
 using TlsFiles = std::array<std::string, 3>;
 
 /// Returns a fingerprint that changes when any of the files is modified or replaced.
-std::string version_of(const TlsFiles& files) {
+std::string fingerprint_of_files(const TlsFiles& files) {
   std::string all;
   for (const std::string& file : files) {
-    struct stat found {};
-    if (stat(file.c_str(), &found) != 0) continue;
-    all += fmt::format("{} {} {}.{};", found.st_ino, found.st_size, found.st_ctim.tv_sec,
-                       found.st_ctim.tv_nsec);
+    struct stat file_status {};
+    if (stat(file.c_str(), &file_status) != 0) continue;
+    all += fmt::format("{} {} {}.{};", file_status.st_ino, file_status.st_size,
+                       file_status.st_ctim.tv_sec, file_status.st_ctim.tv_nsec);
   }
   return all;
 }
@@ -42,7 +42,7 @@ std::string version_of(const TlsFiles& files) {
 /// Parses the extensions of the CA certificates eagerly. Otherwise the first handshake parses them
 /// and publishes the result through atomics that ThreadSanitizer cannot see, so it would report a
 /// false race in any application whose threads connect concurrently.
-void parse_extensions_of_authorities(SSL_CTX* context) {
+void parse_ca_extensions(SSL_CTX* context) {
 #if OPENSSL_VERSION_NUMBER >= 0x30000000L
   auto* const all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
   for (int index = 0; index < sk_X509_num(all); ++index)
@@ -59,32 +59,35 @@ void parse_extensions_of_authorities(SSL_CTX* context) {
 }
 
 /// Returns whether the server's chain reaches a trusted intermediate CA but no trusted root.
-bool ends_at_intermediate(X509_STORE_CTX* store_context) {
-  const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> trial(X509_STORE_CTX_new(),
-                                                                              &X509_STORE_CTX_free);
-  return trial &&
-         X509_STORE_CTX_init(trial.get(), X509_STORE_CTX_get0_store(store_context),
+bool chain_ends_at_intermediate_ca(X509_STORE_CTX* store_context) {
+  const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> trial_context(
+      X509_STORE_CTX_new(), &X509_STORE_CTX_free);
+  return trial_context &&
+         X509_STORE_CTX_init(trial_context.get(), X509_STORE_CTX_get0_store(store_context),
                              X509_STORE_CTX_get0_cert(store_context),
                              X509_STORE_CTX_get0_untrusted(store_context)) == 1 &&
-         X509_verify_cert(trial.get()) != 1 &&
-         X509_STORE_CTX_get_error(trial.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
+         X509_verify_cert(trial_context.get()) != 1 &&
+         X509_STORE_CTX_get_error(trial_context.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
 }
 
-/// Verifies the server's chain, allowing a partial chain only if its root is not configured. With
-/// X509_V_FLAG_PARTIAL_CHAIN always set, OpenSSL would stop at the first trusted certificate and
-/// ignore the constraints and expiration of the root above it.
+/// Verifies the server's certificate chain. A chain that ends at a trusted intermediate CA is
+/// accepted, but only if the root above that CA is not in the trust store. If
+/// X509_V_FLAG_PARTIAL_CHAIN were always set, OpenSSL would stop at the first trusted certificate
+/// and ignore the constraints and expiration of the root.
 int verify_chain(X509_STORE_CTX* store_context, void* /*unused*/) {
-  if (ends_at_intermediate(store_context))
+  if (chain_ends_at_intermediate_ca(store_context))
     X509_STORE_CTX_set_flags(store_context, X509_V_FLAG_PARTIAL_CHAIN);
   ERR_clear_error();
   return X509_verify_cert(store_context) == 1 ? 1 : 0;
 }
 
 /// Throws Failure unless `result` says that OpenSSL has read the file.
-void check_file(int result, const std::string& file, std::string_view content) {
+void throw_unless_file_loaded(int result, const std::string& file,
+                              std::string_view expected_content) {
   if (result == 1) return;
   const auto code = ERR_peek_error();
-  std::string advice = fmt::format("provide a file that contains {} in PEM format", content);
+  std::string advice =
+      fmt::format("provide a file that contains {} in PEM format", expected_content);
   if (ERR_GET_LIB(code) == ERR_LIB_SYS) {
     advice = is_out_of_descriptors(ERR_GET_REASON(code))
                  ? "raise the open file limit"
@@ -98,7 +101,7 @@ void check_file(int result, const std::string& file, std::string_view content) {
                             escape_invisible(file), OpenSslScope::reason(), advice));
 }
 
-std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
+std::shared_ptr<SSL_CTX> load_tls_context(const TlsOptions& tls) {
   std::shared_ptr<SSL_CTX> owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
   SSL_CTX* const context = owner.get();
   if (context == nullptr) throw std::bad_alloc();
@@ -107,31 +110,33 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
   SSL_CTX_set_cert_verify_callback(context, &verify_chain, nullptr);
-  check_file(tls.ca_file.empty()
-                 ? SSL_CTX_set_default_verify_paths(context)
-                 : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
-             tls.ca_file, "the CA certificates");
-  parse_extensions_of_authorities(context);
+  throw_unless_file_loaded(
+      tls.ca_file.empty() ? SSL_CTX_set_default_verify_paths(context)
+                          : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
+      tls.ca_file, "the CA certificates");
+  parse_ca_extensions(context);
   if (tls.certificate_file.empty()) return owner;
   // Never prompt for the passphrase of an encrypted key.
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });
-  check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
-             tls.certificate_file, "the client certificate");
+  throw_unless_file_loaded(
+      SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
+      tls.certificate_file, "the client certificate");
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
   const bool key_matches =
       SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
       SSL_CTX_check_private_key(context) == 1;
-  check_file(
+  throw_unless_file_loaded(
       key_matches ? 1 : 0, key,
       "the private key of the client certificate (TlsOptions::key_file), without a passphrase,");
   return owner;
 }
 
-enum class IfUnusable { keep_former, fail };
+enum class OnUnusableFiles { keep_previous_context, fail };
 
-std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
+std::shared_ptr<SSL_CTX> cached_tls_context(const TlsOptions& tls,
+                                            OnUnusableFiles on_unusable_files) {
   struct CachedContext {
-    std::string version;
+    std::string file_fingerprint;
     std::shared_ptr<SSL_CTX> context;
   };
   // A forked child inherits the contexts, because it may have dropped the privileges needed to read
@@ -139,15 +144,15 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
   static constinit LazyInstance<ForkGuarded<std::map<TlsFiles, CachedContext>>> contexts;
   const NoCancellation no_cancellation;
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
-  std::string version = version_of(files);
+  std::string file_fingerprint = fingerprint_of_files(files);
   contexts.make();
   const auto all = contexts.find()->lock();
   CachedContext& cached = (*all)[files];
   try {
-    if (!cached.context || cached.version != version)
-      cached = {std::move(version), read_context(tls)};
+    if (!cached.context || cached.file_fingerprint != file_fingerprint)
+      cached = {std::move(file_fingerprint), load_tls_context(tls)};
   } catch (const Failure& failure) {
-    if (choice == IfUnusable::fail) throw;
+    if (on_unusable_files == OnUnusableFiles::fail) throw;
     if (!cached.context)
       throw Failure(failure.kind, fmt::format("was not contacted, because {}", failure.what()));
     ERR_clear_error();
@@ -157,7 +162,7 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
 
 /// Makes the path absolute. Throws InvalidOption if the value looks like a private key rather than
 /// a path, because later error messages would print it.
-void check_path(std::string& file, std::string_view option) {
+void validate_and_make_absolute(std::string& file, std::string_view option) {
   std::error_code error;
   if (may_be_private_key(file) && !std::filesystem::exists(file, error)) {
     throw InvalidOption(
@@ -187,18 +192,18 @@ std::string OpenSslScope::reason() {
   return text != nullptr ? text : "unknown reason";
 }
 
-std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const OpenSslScope& /*in_openssl*/) {
-  return context_of(tls, IfUnusable::keep_former);
+std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const OpenSslScope& /*openssl_scope*/) {
+  return cached_tls_context(tls, OnUnusableFiles::keep_previous_context);
 }
 
 TlsOptions validated_tls_options(TlsOptions tls) {
-  const std::string stray_hints =
+  const std::string malformed_setting_hints =
       stray_text_hint("TlsOptions::ca_file", tls.ca_file) +
       stray_text_hint("TlsOptions::certificate_file", tls.certificate_file) +
       stray_text_hint("TlsOptions::key_file", tls.key_file);
-  check_path(tls.ca_file, "TlsOptions::ca_file");
-  check_path(tls.certificate_file, "TlsOptions::certificate_file");
-  check_path(tls.key_file, "TlsOptions::key_file");
+  validate_and_make_absolute(tls.ca_file, "TlsOptions::ca_file");
+  validate_and_make_absolute(tls.certificate_file, "TlsOptions::certificate_file");
+  validate_and_make_absolute(tls.key_file, "TlsOptions::key_file");
   if (tls.certificate_file.empty() && !tls.key_file.empty()) {
     throw InvalidOption("TlsOptions::key_file requires TlsOptions::certificate_file");
   }
@@ -214,10 +219,10 @@ TlsOptions validated_tls_options(TlsOptions tls) {
                     redacted_setting(tls.server_name)));
   }
   try {
-    if (const OpenSslScope in_openssl; in_openssl.is_usable())
-      (void)context_of(tls, IfUnusable::fail);
+    if (const OpenSslScope openssl_scope; openssl_scope.is_usable())
+      (void)cached_tls_context(tls, OnUnusableFiles::fail);
   } catch (const Failure& failure) {
-    throw InvalidOption(failure.what() + stray_hints);
+    throw InvalidOption(failure.what() + malformed_setting_hints);
   }
   return tls;
 }

@@ -39,9 +39,10 @@ int control_epoll(const Descriptor& epoll, int operation, int descriptor, std::u
 }  // namespace
 
 TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
-                   const ClientOptions& options, std::function<std::uint16_t()> own_port)
-    : limit_(options.operation_timeout),
-      own_port_(std::move(own_port)),
+                   const ClientOptions& options,
+                   std::function<std::uint16_t()> get_libmemcached_port)
+    : operation_timeout_(options.operation_timeout),
+      get_libmemcached_port_(std::move(get_libmemcached_port)),
       server_(address, tls, options.connect_timeout),
       listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)),
       epoll_(epoll_create1(EPOLL_CLOEXEC)) {
@@ -66,25 +67,25 @@ TlsRelay::~TlsRelay() {
   shutdown(server_.descriptor(), SHUT_RDWR);
   {
     const MutexLock lock(mutex_);
-    end();
+    stop_relaying();
   }
-  // Give up the port only after end(). Otherwise another process could bind it and receive
-  // libmemcached's connection.
+  // Close the listening port only after the relay is marked as stopped. Otherwise another process
+  // could bind the port and receive libmemcached's connection.
   shutdown(listener_.get(), SHUT_RDWR);
   if (thread_.joinable()) thread_.join();
 }
 
-void TlsRelay::end() noexcept {
-  has_ended_.store(true);
-  shutdown(local_.get(), SHUT_RDWR);
+void TlsRelay::stop_relaying() noexcept {
+  has_stopped_.store(true);
+  shutdown(libmemcached_socket_.get(), SHUT_RDWR);
 }
 
 void TlsRelay::begin() {
   const MutexLock lock(mutex_);
-  if (has_ended_.load())
+  if (has_stopped_.load())
     throw failure_.value_or(Failure(Failure::Kind::disconnected, connection_closed_message));
-  needed_until_ = Clock::now() + 2 * limit_ + relay_idle_time;
-  if (is_running_) return;
+  thread_needed_until_ = Clock::now() + 2 * operation_timeout_ + relay_idle_time;
+  if (is_thread_running_) return;
   if (thread_.joinable()) thread_.join();
   try {
     const SignalMask signal_mask;  // The new thread inherits this mask, so it receives no signals.
@@ -94,7 +95,7 @@ void TlsRelay::begin() {
         Failure::Kind::disconnected,
         fmt::format("cannot create a thread for TLS ({}); raise the thread limit", error.what()));
   }
-  is_running_ = true;
+  is_thread_running_ = true;
   Scheduler::count_external_thread(true);
 }
 
@@ -107,22 +108,24 @@ void TlsRelay::run() noexcept {
     const auto now = Clock::now();
     const OpenSslExitGuard openssl;
     try {
-      if (ready > 0 && !has_ended_.load()) {
-        if (event.data.fd == listener_.get()) accept_one();
-        if (event.data.fd == local_.get()) (void)forward_request_bytes(now + limit_);
-        if (event.data.fd == server_.descriptor()) (void)forward_response(now + limit_);
+      if (ready > 0 && !has_stopped_.load()) {
+        if (event.data.fd == listener_.get()) accept_libmemcached();
+        if (event.data.fd == libmemcached_socket_.get())
+          (void)forward_request_bytes(now + operation_timeout_);
+        if (event.data.fd == server_.descriptor()) (void)forward_response(now + operation_timeout_);
       }
     } catch (const Failure& failure) {
       failure_ = failure;
-      end();
+      stop_relaying();
     } catch (const std::exception&) {  // Out of memory.
-      end();
+      stop_relaying();
     }
-    // Free the thread's OpenSSL state in every iteration, while the guard is held. OpenSSL's
-    // cleanup could otherwise fail the connection and make this thread exit during that cleanup.
-    openssl.forget_this_thread();
-    if (has_ended_.load() || now >= needed_until_) {
-      is_running_ = false;
+    // Free this thread's OpenSSL state in every iteration, while the guard still delays OpenSSL's
+    // global cleanup. That cleanup can make the connection fail and this thread exit, and freeing
+    // the state at thread exit would then race with it.
+    openssl.free_thread_state();
+    if (has_stopped_.load() || now >= thread_needed_until_) {
+      is_thread_running_ = false;
       return Scheduler::count_external_thread(false);
     }
   }
@@ -130,60 +133,60 @@ void TlsRelay::run() noexcept {
 
 /// Accepts only libmemcached's own connection. Any local user can connect to the port, and would
 /// otherwise be able to use our client certificate.
-void TlsRelay::accept_one() {
+void TlsRelay::accept_libmemcached() {
   sockaddr_in peer{};
   socklen_t size = sizeof peer;
   reserved_descriptor_ = {};
-  const int number = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
-                             SOCK_CLOEXEC | SOCK_NONBLOCK);
-  if (number < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
-  Descriptor accepted(number);
-  // own_port_() returns this value while libmemcached is not connected.
+  const int accepted_fd = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
+                                  SOCK_CLOEXEC | SOCK_NONBLOCK);
+  if (accepted_fd < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
+  Descriptor accepted(accepted_fd);
+  // get_libmemcached_port_() returns this value while libmemcached is not connected.
   constexpr auto not_connected = std::numeric_limits<std::uint16_t>::max();
   const std::uint16_t port = ntohs(peer.sin_port);
-  if (local_.get() >= 0 || peer.sin_addr.s_addr != htonl(INADDR_LOOPBACK) ||
-      port == not_connected || port != own_port_())
+  if (libmemcached_socket_.get() >= 0 || peer.sin_addr.s_addr != htonl(INADDR_LOOPBACK) ||
+      port == not_connected || port != get_libmemcached_port_())
     return;
-  local_ = std::move(accepted);
+  libmemcached_socket_ = std::move(accepted);
   has_accepted_.store(true);
-  set_option(local_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
-  listen_for(EPOLLIN, EPOLL_CTL_ADD);
+  set_option(libmemcached_socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
+  set_epoll_events(EPOLLIN, EPOLL_CTL_ADD);
 }
 
-void TlsRelay::listen_for(std::uint32_t events, int operation) noexcept {
-  for (const int descriptor : {local_.get(), server_.descriptor()}) {
-    if (control_epoll(epoll_, operation, descriptor, events) != 0) end();
+void TlsRelay::set_epoll_events(std::uint32_t events, int operation) noexcept {
+  for (const int descriptor : {libmemcached_socket_.get(), server_.descriptor()}) {
+    if (control_epoll(epoll_, operation, descriptor, events) != 0) stop_relaying();
   }
 }
 
 bool TlsRelay::forward_request_bytes(Clock::time_point deadline) {
-  bytes_.clear();
-  if (!local_.receive_now(bytes_)) end();
-  server_.send(bytes_, deadline);
-  return !bytes_.empty();
+  transfer_buffer_.clear();
+  if (!libmemcached_socket_.receive_now(transfer_buffer_)) stop_relaying();
+  server_.send(transfer_buffer_, deadline);
+  return !transfer_buffer_.empty();
 }
 
 bool TlsRelay::forward_response(Clock::time_point deadline) {
-  bytes_.clear();
-  const bool is_open = server_.receive_now(bytes_);
-  local_.send(bytes_, deadline);
-  if (!is_open) end();
-  return !bytes_.empty();
+  transfer_buffer_.clear();
+  const bool is_open = server_.receive_now(transfer_buffer_);
+  libmemcached_socket_.send(transfer_buffer_, deadline);
+  if (!is_open) stop_relaying();
+  return !transfer_buffer_.empty();
 }
 
 void TlsRelay::flush(milliseconds limit) {
   const auto deadline = Clock::now() + limit;
   const MutexLock lock(mutex_);
-  while (local_.get() >= 0 && forward_request_bytes(deadline)) {
+  while (libmemcached_socket_.get() >= 0 && forward_request_bytes(deadline)) {
   }
 }
 
 void TlsRelay::forward_request(const std::function<void()>& write, Until until,
                                milliseconds limit) {
   const MutexLock lock(mutex_);
-  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, connection_closed_message);
-  assert(local_.get() >= 0);
-  listen_for(0, EPOLL_CTL_MOD);
+  if (has_stopped_.load()) throw Failure(Failure::Kind::disconnected, connection_closed_message);
+  assert(libmemcached_socket_.get() >= 0);
+  set_epoll_events(0, EPOLL_CTL_MOD);
   // An exception leaves the epoll events disabled, which is safe because the connection is
   // discarded.
   write();
@@ -191,16 +194,18 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   bool is_done = forward_request_bytes(deadline) && until == Until::sent;
   // Poll at least once before checking the deadline. If the process was paused, the deadline may
   // have passed although the response has arrived.
-  for (milliseconds remaining = limit; !is_done && !has_ended_.load();) {
+  for (milliseconds remaining = limit; !is_done && !has_stopped_.load();) {
     if (remaining.count() <= 0) raise_no_response(limit);
-    std::array watched{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
-    poll(watched.data(), watched.size(), static_cast<int>(remaining.count()));
-    if (watched[0].revents != 0) is_done = forward_request_bytes(deadline) && until == Until::sent;
-    if (watched[1].revents != 0 && forward_response(deadline) && until == Until::responded)
+    std::array poll_entries{pollfd{libmemcached_socket_.get(), POLLIN, 0},
+                            pollfd{server_.descriptor(), POLLIN, 0}};
+    poll(poll_entries.data(), poll_entries.size(), static_cast<int>(remaining.count()));
+    if (poll_entries[0].revents != 0)
+      is_done = forward_request_bytes(deadline) && until == Until::sent;
+    if (poll_entries[1].revents != 0 && forward_response(deadline) && until == Until::responded)
       is_done = true;
     if (!is_done) remaining = std::chrono::ceil<milliseconds>(deadline - Clock::now());
   }
-  listen_for(EPOLLIN, EPOLL_CTL_MOD);
+  set_epoll_events(EPOLLIN, EPOLL_CTL_MOD);
 }
 
 }  // namespace memcachedlock::detail

@@ -23,6 +23,7 @@ struct CertificateExpiry {
   std::map<std::string, std::chrono::sys_seconds> authorities;
 };
 
+/// Encrypts and decrypts the bytes of one client connection, while the caller does the socket I/O.
 /// Not thread-safe. All members throw Failure.
 class TlsSession {
  public:
@@ -43,15 +44,15 @@ class TlsSession {
   [[nodiscard]] CertificateExpiry certificate_expiry() const;
 
  private:
-  struct Free {
+  struct FreeSsl {
     void operator()(ssl_st* ssl) const noexcept;
   };
-  [[noreturn]] void fail() const;
+  [[noreturn]] void raise_tls_failure() const;
 
-  const std::string name_;
+  const std::string server_name_;
   // The subject of the CA that failed verification. `ssl_` holds a pointer to this member.
-  std::string refused_authority_;
-  std::unique_ptr<ssl_st, Free> ssl_;
+  std::string rejected_ca_subject_;
+  std::unique_ptr<ssl_st, FreeSsl> ssl_;
   bool is_established_ = false;
 };
 

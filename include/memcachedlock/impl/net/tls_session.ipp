@@ -20,12 +20,12 @@ namespace memcachedlock::detail {
 namespace {
 
 /// An OpenSslScope that throws if OpenSSL can't be used.
-struct UsingOpenSsl : OpenSslScope {
-  UsingOpenSsl() { require(); }
+struct CheckedOpenSslScope : OpenSslScope {
+  CheckedOpenSslScope() { require(); }
 };
 
-std::string certificate_advice(long verdict, const std::string& name) {
-  switch (verdict) {
+std::string certificate_advice(long verify_result, const std::string& name) {
+  switch (verify_result) {
     case X509_V_ERR_HOSTNAME_MISMATCH:
     case X509_V_ERR_IP_ADDRESS_MISMATCH:
       return fmt::format(
@@ -51,7 +51,7 @@ std::string certificate_advice(long verdict, const std::string& name) {
 }
 
 /// Returns a format string that explains an OpenSSL reason code, or null for an unknown code.
-const char* meaning_of(int reason) {
+const char* message_format_for_reason(int reason) {
   switch (reason) {
     case SSL_R_WRONG_VERSION_NUMBER:
     case SSL_R_PACKET_LENGTH_TOO_LONG:
@@ -82,12 +82,12 @@ const char* meaning_of(int reason) {
 }
 
 std::optional<std::chrono::sys_seconds> expiry_of(const X509* certificate) {
-  std::tm end{};
-  if (certificate == nullptr || ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end) != 1)
+  std::tm not_after{};
+  if (certificate == nullptr || ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &not_after) != 1)
     return std::nullopt;
   using namespace std::chrono;
-  const sys_days date = year(end.tm_year + 1900) / (end.tm_mon + 1) / end.tm_mday;
-  return date + hours(end.tm_hour) + minutes(end.tm_min) + seconds(end.tm_sec);
+  const sys_days date = year(not_after.tm_year + 1900) / (not_after.tm_mon + 1) / not_after.tm_mday;
+  return date + hours(not_after.tm_hour) + minutes(not_after.tm_min) + seconds(not_after.tm_sec);
 }
 
 std::string subject_of(const X509* certificate) {
@@ -98,7 +98,7 @@ std::string subject_of(const X509* certificate) {
 
 /// A verification callback that records the subject of a rejected CA certificate, because OpenSSL
 /// does not remember which certificate of a chain failed. It never changes the result.
-int note_refused_authority(int is_valid, X509_STORE_CTX* store_context) {
+int record_rejected_ca(int is_valid, X509_STORE_CTX* store_context) {
   const X509* const certificate = X509_STORE_CTX_get_current_cert(store_context);
   if (is_valid == 0 && certificate != nullptr &&
       X509_STORE_CTX_get_error_depth(store_context) > 0) {
@@ -111,36 +111,39 @@ int note_refused_authority(int is_valid, X509_STORE_CTX* store_context) {
 }
 
 /// Records the expiration times of the certificates in `chain`, starting at index `first`.
-void add_authorities(const STACK_OF(X509) * chain, int first, CertificateExpiry& expiry) {
+void add_ca_expiry_times(const STACK_OF(X509) * chain, int first, CertificateExpiry& expiry) {
   for (int index = first; index < sk_X509_num(chain); ++index) {
     const X509* const certificate = sk_X509_value(chain, index);
-    const auto end = expiry_of(certificate);
-    if (!end) continue;
-    auto& earliest = expiry.authorities.try_emplace(subject_of(certificate), *end).first->second;
-    earliest = std::min(earliest, *end);
+    const auto not_after = expiry_of(certificate);
+    if (!not_after) continue;
+    auto& earliest =
+        expiry.authorities.try_emplace(subject_of(certificate), *not_after).first->second;
+    earliest = std::min(earliest, *not_after);
   }
 }
 
 }  // namespace
 
-void TlsSession::Free::operator()(SSL* ssl) const noexcept {
-  if (const OpenSslScope in_openssl; in_openssl.is_usable()) SSL_free(ssl);
+void TlsSession::FreeSsl::operator()(SSL* ssl) const noexcept {
+  if (const OpenSslScope openssl_scope; openssl_scope.is_usable()) SSL_free(ssl);
 }
 
-TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
-  const UsingOpenSsl in_openssl;
-  ssl_.reset(SSL_new(tls_context(tls, in_openssl).get()));
+TlsSession::TlsSession(const TlsOptions& tls) : server_name_(tls.server_name) {
+  const CheckedOpenSslScope openssl_scope;
+  ssl_.reset(SSL_new(tls_context(tls, openssl_scope).get()));
   SSL* const ssl = ssl_.get();
   if (ssl == nullptr) throw std::bad_alloc();
   SSL_set_bio(ssl, BIO_new(BIO_s_mem()), BIO_new(BIO_s_mem()));
   if (SSL_get_rbio(ssl) == nullptr || SSL_get_wbio(ssl) == nullptr) throw std::bad_alloc();
   SSL_set_connect_state(ssl);
-  SSL_set_ex_data(ssl, 0, &refused_authority_);
-  SSL_set_verify(ssl, SSL_VERIFY_PEER, &note_refused_authority);
+  SSL_set_ex_data(ssl, 0, &rejected_ca_subject_);
+  SSL_set_verify(ssl, SSL_VERIFY_PEER, &record_rejected_ca);
   SSL_set_hostflags(ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
-  const std::string address = name_.substr(0, name_.find('%'));  // Strip the IPv6 scope id, if any.
+  const std::string address =
+      server_name_.substr(0, server_name_.find('%'));  // Strip the IPv6 scope id, if any.
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), address.c_str()) == 1) return;
-  std::string name = name_.ends_with('.') ? name_.substr(0, name_.size() - 1) : name_;
+  std::string name =
+      server_name_.ends_with('.') ? server_name_.substr(0, server_name_.size() - 1) : server_name_;
   // With an empty name, or one that begins with a dot, OpenSSL would accept other names too.
   if (name.empty() || name.front() == '.' ||
       X509_VERIFY_PARAM_set1_host(SSL_get0_param(ssl), name.c_str(), 0) != 1 ||
@@ -149,36 +152,39 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
         Failure::Kind::misconfigured,
         fmt::format(
             "cannot be verified under the name \"{}\": set TlsOptions::server_name to another name",
-            redacted_setting(name_)));
+            redacted_setting(server_name_)));
   }
 }
 
-void TlsSession::fail() const {
-  if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
+void TlsSession::raise_tls_failure() const {
+  if (const long verify_result = SSL_get_verify_result(ssl_.get()); verify_result != X509_V_OK) {
     throw Failure(
         Failure::Kind::misconfigured,
         fmt::format("has a TLS certificate {} was rejected ({}): {}",
-                    refused_authority_.empty() ? "that" : "whose CA " + refused_authority_,
-                    X509_verify_cert_error_string(verdict), certificate_advice(verdict, name_)));
+                    rejected_ca_subject_.empty() ? "that" : "whose CA " + rejected_ca_subject_,
+                    X509_verify_cert_error_string(verify_result),
+                    certificate_advice(verify_result, server_name_)));
   }
-  if (const char* const meaning = meaning_of(ERR_GET_REASON(ERR_peek_error())))
+  if (const char* const message_format =
+          message_format_for_reason(ERR_GET_REASON(ERR_peek_error())))
     throw Failure(Failure::Kind::misconfigured,
-                  fmt::format(fmt::runtime(meaning), OpenSslScope::reason()));
+                  fmt::format(fmt::runtime(message_format), OpenSslScope::reason()));
   throw Failure(Failure::Kind::disconnected,
                 fmt::format("TLS failed ({}); see memcached's log", OpenSslScope::reason()));
 }
 
 bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
-  const UsingOpenSsl in_openssl;
+  const CheckedOpenSslScope openssl_scope;
   SSL* const ssl = ssl_.get();
   const int size = static_cast<int>(bytes.size());
   if (size > 0 && BIO_write(SSL_get_rbio(ssl), bytes.data(), size) != size) throw std::bad_alloc();
-  std::array<char, 16'384> plain;  // NOLINT(*-member-init): only what was written is read
+  std::array<char, 16'384>
+      plaintext_buffer;  // NOLINT(*-member-init): only what was written is read
   int count = 0;
-  while ((count = SSL_read(ssl, plain.data(), plain.size())) > 0)
-    text.append(plain.data(), static_cast<std::size_t>(count));
+  while ((count = SSL_read(ssl, plaintext_buffer.data(), plaintext_buffer.size())) > 0)
+    text.append(plaintext_buffer.data(), static_cast<std::size_t>(count));
   const int ssl_error = SSL_get_error(ssl, count);
-  if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) fail();
+  if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) raise_tls_failure();
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
@@ -192,13 +198,13 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
 }
 
 void TlsSession::encrypt(std::string_view text) {
-  const UsingOpenSsl in_openssl;
+  const CheckedOpenSslScope openssl_scope;
   const int size = static_cast<int>(text.size());
-  if (size > 0 && SSL_write(ssl_.get(), text.data(), size) != size) fail();
+  if (size > 0 && SSL_write(ssl_.get(), text.data(), size) != size) raise_tls_failure();
 }
 
 std::string TlsSession::take_output() {
-  const UsingOpenSsl in_openssl;
+  const CheckedOpenSslScope openssl_scope;
   BIO* const output = SSL_get_wbio(ssl_.get());
   std::string bytes(BIO_ctrl_pending(output), '\0');
   if (!bytes.empty()) BIO_read(output, bytes.data(), static_cast<int>(bytes.size()));
@@ -206,17 +212,17 @@ std::string TlsSession::take_output() {
 }
 
 CertificateExpiry TlsSession::certificate_expiry() const {
-  const UsingOpenSsl in_openssl;
+  const CheckedOpenSslScope openssl_scope;
   const auto* const chain = SSL_get0_verified_chain(ssl_.get());
   CertificateExpiry expiry{
       expiry_of(sk_X509_value(chain, 0)), expiry_of(SSL_get_certificate(ssl_.get())), {}};
-  add_authorities(chain, 1, expiry);
+  add_ca_expiry_times(chain, 1, expiry);
   // The client's chain may continue in the CA file, so build the full chain first.
   SSL_build_cert_chain(ssl_.get(),
                        SSL_BUILD_CHAIN_FLAG_UNTRUSTED | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
   STACK_OF(X509)* client_chain = nullptr;
   SSL_get0_chain_certs(ssl_.get(), &client_chain);
-  add_authorities(client_chain, 0, expiry);
+  add_ca_expiry_times(client_chain, 0, expiry);
   return expiry;
 }
 

@@ -21,13 +21,13 @@ extern Mutex atfork_mutex;
 template <class T>
 class LazyInstance {
  public:
-  /// Creates the T unless it already exists. The T is default-initialized, so members without an
-  /// initializer do not touch their memory pages. Throws std::bad_alloc.
+  /// Creates the T unless it already exists. The T is not zeroed, so a large member without an
+  /// initializer uses no physical memory until it is written. Throws std::bad_alloc.
   void make() {
     if (find() != nullptr) return;
-    T* const fresh = new T;
+    T* const new_instance = new T;
     T* expected = nullptr;
-    if (!instance_.compare_exchange_strong(expected, fresh)) delete fresh;
+    if (!instance_.compare_exchange_strong(expected, new_instance)) delete new_instance;
   }
   /// Returns the T, or null if make() has not been called.
   [[nodiscard]] T* find() const noexcept { return instance_.load(); }

@@ -13,15 +13,15 @@
 
 namespace memcachedlock::detail {
 
-/// A server's threads exit when its last client is destroyed, which is often just before exit() or
-/// dlclose(). Those calls must wait for the threads, which still run our code and OpenSSL's
-/// cleanup. The threads are detached because ThreadSanitizer reports unjoined threads as leaks.
-/// Thread-safe.
+/// The background threads that serve a memcached server exit when its last client is destroyed,
+/// which is often just before exit() or dlclose(). Those calls must wait for the exiting threads,
+/// which are still running this library's code and OpenSSL's per-thread cleanup. The threads are
+/// detached because ThreadSanitizer reports unjoined threads as leaks. Thread-safe.
 class DetachedThreads {
  public:
   /// Detaches `thread`, which must be the calling thread and about to exit, and records its id.
   void detach_current(std::thread& thread) {
-    recent_ids_.at(count_++ % recent_ids_.size()).store(current_thread_id());
+    recent_thread_ids_.at(detached_count_++ % recent_thread_ids_.size()).store(current_thread_id());
     thread.detach();
   }
 
@@ -29,22 +29,22 @@ class DetachedThreads {
   /// kernel may have reused one of the ids for an unrelated thread.
   void wait_for_all() const {
     int retries_left = 1'000;
-    for (const auto& thread_id : recent_ids_) {
-      while (exists(thread_id.load()) && retries_left-- > 0)
+    for (const auto& thread_id : recent_thread_ids_) {
+      while (thread_exists(thread_id.load()) && retries_left-- > 0)
         std::this_thread::sleep_for(std::chrono::microseconds(100));
     }
   }
 
  private:
-  static bool exists(pid_t thread_id) {
+  static bool thread_exists(pid_t thread_id) {
     std::array<char, 32> path{};
     return thread_id != 0 &&
            std::snprintf(path.data(), path.size(), "/proc/self/task/%d", thread_id) > 0 &&
            access(path.data(), F_OK) == 0;
   }
 
-  std::array<std::atomic<pid_t>, 256> recent_ids_{};
-  std::atomic<std::size_t> count_{0};
+  std::array<std::atomic<pid_t>, 256> recent_thread_ids_{};
+  std::atomic<std::size_t> detached_count_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -3,10 +3,10 @@
 
 namespace memcachedlock::detail {
 
-/// Blocks fork() while an instance exists, because the child would inherit the other library's
-/// global locks in the locked state. A fork waits until at most 300 ms after the newest instance
-/// was created. A thread that takes longer is most likely waiting for the network and holds no
-/// lock. Instances must not be nested.
+/// Create an instance around a call into a library that has global mutexes, such as OpenSSL. It
+/// delays fork(), because the child would inherit those mutexes in the locked state. A fork waits
+/// until at most 300 ms after the newest instance was created, because a call that takes longer is
+/// most likely waiting for the network and holds no mutex. Instances must not be nested.
 class ForkBlocker {
  public:
   ForkBlocker() noexcept;
@@ -20,7 +20,7 @@ class ForkBlocker {
   static void resume_all() noexcept;
   /// Called in the child after a fork. Resets the state, because the other threads do not exist
   /// there.
-  static void forget_all() noexcept;
+  static void reset_in_child() noexcept;
 };
 
 }  // namespace memcachedlock::detail

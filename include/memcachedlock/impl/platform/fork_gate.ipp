@@ -26,8 +26,8 @@ ForkBlocker::ForkBlocker() noexcept {
 
 ForkBlocker::~ForkBlocker() { --active_blockers; }
 
-// pause_all() leaves the mutex locked, and resume_all() unlocks it. Skipping the analysis is safe
-// because the fork handlers call them as a pair from one thread.
+// pause_all() leaves the mutex locked, and resume_all() unlocks it. It is safe to disable clang's
+// thread-safety analysis for them, because the fork handlers call them as a pair from one thread.
 void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
   fork_gate_mutex.lock();
   using std::chrono::milliseconds;
@@ -41,7 +41,7 @@ void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
 
 void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { fork_gate_mutex.unlock(); }
 
-void ForkBlocker::forget_all() noexcept {
+void ForkBlocker::reset_in_child() noexcept {
   new (&fork_gate_mutex) Mutex;
   active_blockers = 0;
 }

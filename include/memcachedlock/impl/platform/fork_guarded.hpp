@@ -34,12 +34,13 @@ class ForkGuarded {
  private:
   void acquire() noexcept {
     const unsigned generation = process_generation();
-    for (unsigned seen = 0;
-         !owner_generation_.compare_exchange_weak(seen, generation, std::memory_order_acquire);
-         seen = 0) {
-      if (seen == generation) {
+    for (unsigned seen_generation = 0; !owner_generation_.compare_exchange_weak(
+             seen_generation, generation, std::memory_order_acquire);
+         seen_generation = 0) {
+      if (seen_generation == generation) {
         owner_generation_.wait(generation);
-      } else if (seen != 0 && owner_generation_.compare_exchange_strong(seen, generation)) {
+      } else if (seen_generation != 0 &&
+                 owner_generation_.compare_exchange_strong(seen_generation, generation)) {
         // A thread of the parent held the mutex during the fork. The old value may be inconsistent,
         // so overwrite it without running its destructor.
         new (&value_) Value;

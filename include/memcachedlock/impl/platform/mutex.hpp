@@ -13,7 +13,8 @@
 #endif
 
 #define MCL_GUARDED_BY(x) MCL_ATTRIBUTE(guarded_by(x))
-// Every use needs a comment that says why it is safe. Prefer MCL_REQUIRES or Mutex::assert_held().
+// Disables clang's thread-safety analysis for a function. Every use needs a comment that says why
+// that is safe. Prefer MCL_REQUIRES or Mutex::assert_held().
 #define MCL_NO_ANALYSIS MCL_ATTRIBUTE(no_thread_safety_analysis)
 #define MCL_REQUIRES(...) MCL_ATTRIBUTE(requires_capability(__VA_ARGS__))
 
@@ -44,33 +45,36 @@ class MCL_ATTRIBUTE(capability("mutex")) Mutex {
   explicit Mutex(Rank rank) noexcept : rank_(rank) {}
 
   void lock() MCL_ATTRIBUTE(acquire_capability()) {
-    assert(!is_checked() || !holds_later_rank());
+    assert(!is_order_checked() || !holds_later_rank());
     mutex_.lock();
-    if (is_checked()) ++held_[rank_];
+    if (is_order_checked()) ++held_count_by_rank_[rank_];
   }
   void unlock() MCL_ATTRIBUTE(release_capability()) {
-    if (is_checked()) --held_[rank_];
+    if (is_order_checked()) --held_count_by_rank_[rank_];
     mutex_.unlock();
   }
   bool try_lock() MCL_ATTRIBUTE(try_acquire_capability(true)) {
     const bool is_locked = mutex_.try_lock();
-    if (is_locked && is_checked()) ++held_[rank_];
+    if (is_locked && is_order_checked()) ++held_count_by_rank_[rank_];
     return is_locked;
   }
-  /// Tells the analysis that the caller holds this mutex. The run-time check only verifies that the
-  /// thread holds some mutex of the same rank.
+  /// Tells clang's thread-safety analysis that the caller holds this mutex. The run-time check only
+  /// verifies that the thread holds some mutex of the same rank.
   void assert_held() const MCL_ATTRIBUTE(assert_capability()) {
-    assert(!is_checked() || held_[rank_] > 0);
+    assert(!is_order_checked() || held_count_by_rank_[rank_] > 0);
   }
 
  private:
-  [[nodiscard]] bool is_checked() const { return MCL_CHECK_MUTEX_ORDER != 0 && rank_ != unranked; }
+  [[nodiscard]] bool is_order_checked() const {
+    return MCL_CHECK_MUTEX_ORDER != 0 && rank_ != unranked;
+  }
   [[nodiscard]] bool holds_later_rank() const {
-    return std::any_of(held_.begin() + rank_ + 1, held_.end(), [](int count) { return count > 0; });
+    return std::any_of(held_count_by_rank_.begin() + rank_ + 1, held_count_by_rank_.end(),
+                       [](int count) { return count > 0; });
   }
 
   // The number of mutexes of each rank that this thread holds.
-  static inline thread_local std::array<int, scheduler + 1> held_{};
+  static inline thread_local std::array<int, scheduler + 1> held_count_by_rank_{};
   Rank rank_ = unranked;
   std::mutex mutex_;
 };

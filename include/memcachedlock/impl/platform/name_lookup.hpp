@@ -13,7 +13,7 @@
 
 namespace memcachedlock::detail {
 
-inline void* call_work(void* work) {
+inline void* run_std_function(void* work) {
   (*static_cast<const std::function<void()>*>(work))();
   return nullptr;
 }
@@ -34,7 +34,7 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
   pthread_t thread{};
   const bool is_started = stack != MAP_FAILED && mprotect(stack, guard_size, PROT_NONE) == 0 &&
                           pthread_attr_setstack(&attributes, stack, size) == 0 &&
-                          pthread_create(&thread, &attributes, call_work,
+                          pthread_create(&thread, &attributes, run_std_function,
                                          const_cast<std::function<void()>*>(&work)) == 0;
   if (is_started) pthread_join(thread, nullptr);
   if (stack != MAP_FAILED) munmap(stack, size);
@@ -46,11 +46,12 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
 /// calling thread, whose stack glibc may reuse. `look_up` must not throw.
 ///
 /// This keeps a forked child from inheriting two kinds of state from glibc's getaddrinfo():
-/// - Locks. A lookup takes them when it starts and finishes, and its thread takes one on exit. A
-///   child that inherits a held lock can never resolve a name, so fork() waits for lookups.
+/// - glibc's internal mutexes, which a lookup locks when it starts and finishes and when its thread
+///   exits. A child that inherits a locked one can never resolve a name, so fork() waits for
+///   lookups.
 /// - The resolver state, including its socket. glibc stores it in the thread's stack and reuses
-///   that stack for a later thread without clearing it. The later thread would use the socket and
-///   take a lock on exit. Each lookup therefore gets a stack that glibc does not manage.
+///   that stack for a later thread without clearing it. The later thread would use the old socket,
+///   and lock a resolver mutex on exit. Each lookup therefore gets a stack that glibc never reuses.
 inline void run_name_lookup(const std::function<void()>& look_up) noexcept {
   const ForkBlocker fork_blocker;
   if (!run_on_new_stack(look_up)) look_up();

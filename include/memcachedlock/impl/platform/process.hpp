@@ -8,8 +8,8 @@
 
 namespace memcachedlock::detail {
 
-/// Returns a nonzero number that changes in a forked child, and in any other process that gets a
-/// copy of our memory. Comparing two results detects a fork between the calls.
+/// Returns the process generation, a nonzero number that changes in a forked child and in any other
+/// process that gets a copy of our memory. Comparing two results detects a fork between the calls.
 unsigned process_generation() noexcept;
 
 /// Holds one lazily created T per process. A forked child creates its own T and never touches the
@@ -27,10 +27,10 @@ class PerProcessForever {
     const unsigned generation = process_generation();
     Node* node = node_.load(std::memory_order_acquire);
     while (node == nullptr || node->generation != generation) {
-      auto* fresh = new Node(generation, node, args...);
-      if (node_.compare_exchange_strong(node, fresh, std::memory_order_acq_rel))
-        return fresh->value;
-      delete fresh;
+      auto* new_node = new Node(generation, node, args...);
+      if (node_.compare_exchange_strong(node, new_node, std::memory_order_acq_rel))
+        return new_node->value;
+      delete new_node;
     }
     return node->value;
   }
@@ -44,8 +44,8 @@ class PerProcessForever {
  protected:
   struct Node {
     template <class... Args>  // NOLINTNEXTLINE(modernize-pass-by-value): they may be references
-    Node(unsigned created_in, Node* parent_node, const Args&... args)
-        : generation(created_in), parent(parent_node), value(args...) {}
+    Node(unsigned creation_generation, Node* parent_node, const Args&... args)
+        : generation(creation_generation), parent(parent_node), value(args...) {}
     unsigned generation;
     Node* parent;  // Keeps the parent's node reachable, so leak checkers do not report it.
     T value;
@@ -66,7 +66,8 @@ class PerProcess : public PerProcessForever<T> {
   }
 };
 
-/// Returns a globally unique acquisition id: process_random_id(), a dot, and a sequence number.
+/// Returns a globally unique id for one acquisition of a lock. It consists of process_random_id(),
+/// a dot, and a sequence number.
 std::string next_acquisition_id();
 
 /// Returns 128 random bits that identify this process, in hex.
@@ -88,8 +89,8 @@ Duration random_time_below(Duration limit) {
 /// Returns the kernel's id of the calling thread.
 int current_thread_id() noexcept;
 
-/// Returns "host:pid:thread" for the calling thread, without spaces. The label identifies a holder
-/// or waiter to people who inspect a record.
+/// Returns "host:pid:thread" for the calling thread, without spaces. The label is stored in
+/// memcached, so that people who inspect a lock can identify its holders and waiters.
 std::string thread_label();
 
 /// Returns whether the application runs under ThreadSanitizer, even if this library was built

@@ -27,27 +27,29 @@ namespace {
 pid_t gettid() { return static_cast<pid_t>(syscall(SYS_gettid)); }
 #endif
 
-std::atomic<unsigned> this_generation{1};
+std::atomic<unsigned> current_process_generation{1};
 
-void begin_generation() noexcept { this_generation.fetch_add(1, std::memory_order_relaxed); }
+void advance_process_generation() noexcept {
+  current_process_generation.fetch_add(1, std::memory_order_relaxed);
+}
 
 /// A byte that the kernel zeroes in every copy of our memory (MADV_WIPEONFORK). It detects children
 /// created by a raw clone(2), which runs no fork handlers. The child's first call of
 /// process_generation() sets the byte again.
-using ForkFlag = std::atomic<unsigned char>;
+using WipeOnForkByte = std::atomic<unsigned char>;
 
-ForkFlag* make_fork_flag() noexcept {
+WipeOnForkByte* make_wipe_on_fork_byte() noexcept {
 #ifdef MADV_WIPEONFORK
   const auto size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
   void* page = mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (page == MAP_FAILED) return nullptr;
-  if (madvise(page, size, MADV_WIPEONFORK) == 0) return new (page) ForkFlag(1);
+  if (madvise(page, size, MADV_WIPEONFORK) == 0) return new (page) WipeOnForkByte(1);
   munmap(page, size);
 #endif
   return nullptr;
 }
 
-ForkFlag* const fork_flag = make_fork_flag();
+WipeOnForkByte* const wipe_on_fork_byte = make_wipe_on_fork_byte();
 
 void before_fork() MCL_ATTRIBUTE(acquire_capability(atfork_mutex)) {
   // If this process was created by clone(2), it may have inherited the mutexes below in the locked
@@ -62,25 +64,25 @@ void after_fork() {
   ForkBlocker::resume_all();
 }
 
-/// Registers the fork handlers before any static constructor runs. Handlers that are registered
-/// first run closest to the fork, so atfork_mutex is unlocked during the application's own fork
-/// handlers, which may use locks.
-[[gnu::constructor(101)]] void register_handlers() {
+/// Registers the fork handlers before any static constructor runs. The handlers that are registered
+/// first run last before a fork and first after it. atfork_mutex is therefore unlocked while the
+/// application's own fork handlers run, so they can call this library.
+[[gnu::constructor(101)]] void register_fork_handlers() {
   pthread_atfork(before_fork, after_fork, [] {
     after_fork();
-    ForkBlocker::forget_all();
-    begin_generation();
-    if (fork_flag != nullptr) fork_flag->store(1, std::memory_order_relaxed);
+    ForkBlocker::reset_in_child();
+    advance_process_generation();
+    if (wipe_on_fork_byte != nullptr) wipe_on_fork_byte->store(1, std::memory_order_relaxed);
   });
 }
 
-struct Identity {
-  Identity() {
+struct ProcessIdentity {
+  ProcessIdentity() {
     std::array<std::uint64_t, 2> bits{};
     if (getentropy(bits.data(), sizeof bits) != 0) {
       throw std::system_error(errno, std::generic_category(), "getentropy");
     }
-    random = fmt::format("{:016x}{:016x}", bits[0], bits[1]);
+    random_id = fmt::format("{:016x}{:016x}", bits[0], bits[1]);
 
     std::array<char, 256> host{};
     if (gethostname(host.data(), host.size() - 1) != 0) host[0] = '\0';
@@ -88,15 +90,15 @@ struct Identity {
     for (char& c : name) {
       if (c <= ' ' || c > '~' || c == '@' || c == '!' || c == '/') c = '?';
     }
-    description = fmt::format("{}:{}", name, getpid());
+    host_and_pid = fmt::format("{}:{}", name, getpid());
   }
-  std::string random;
-  std::string description;
-  std::atomic<std::uint64_t> number{0};
+  std::string random_id;
+  std::string host_and_pid;
+  std::atomic<std::uint64_t> next_acquisition_number{0};
 };
 
-Identity& identity() {
-  static constinit PerProcessForever<Identity> instance;
+ProcessIdentity& process_identity() {
+  static constinit PerProcessForever<ProcessIdentity> instance;
   return instance.get();
 }
 
@@ -105,30 +107,31 @@ Identity& identity() {
 constinit Mutex atfork_mutex;
 
 unsigned process_generation() noexcept {
-  if (fork_flag != nullptr && fork_flag->load(std::memory_order_relaxed) == 0 &&
-      fork_flag->exchange(1, std::memory_order_relaxed) == 0) {
+  if (wipe_on_fork_byte != nullptr && wipe_on_fork_byte->load(std::memory_order_relaxed) == 0 &&
+      wipe_on_fork_byte->exchange(1, std::memory_order_relaxed) == 0) {
     new (&atfork_mutex) Mutex;  // A thread of the parent may have held the mutex.
-    ForkBlocker::forget_all();
-    begin_generation();
+    ForkBlocker::reset_in_child();
+    advance_process_generation();
   }
-  return this_generation.load(std::memory_order_relaxed);
+  return current_process_generation.load(std::memory_order_relaxed);
 }
 
 std::string next_acquisition_id() {
-  Identity& self = identity();
+  ProcessIdentity& self = process_identity();
   std::array<char, 20> digits{};
-  const auto end = std::to_chars(digits.data(), digits.data() + digits.size(),
-                                 self.number.fetch_add(1, std::memory_order_relaxed))
-                       .ptr;
+  const auto end =
+      std::to_chars(digits.data(), digits.data() + digits.size(),
+                    self.next_acquisition_number.fetch_add(1, std::memory_order_relaxed))
+          .ptr;
   std::string acquisition_id;
-  acquisition_id.reserve(self.random.size() + 1 + digits.size());
-  acquisition_id += self.random;
+  acquisition_id.reserve(self.random_id.size() + 1 + digits.size());
+  acquisition_id += self.random_id;
   acquisition_id += '.';
   acquisition_id.append(std::string_view(digits.data(), end));
   return acquisition_id;
 }
 
-std::string_view process_random_id() { return identity().random; }
+std::string_view process_random_id() { return process_identity().random_id; }
 
 bool belongs_to_this_process(std::string_view acquisition_id) {
   return acquisition_id.starts_with(process_random_id());
@@ -156,7 +159,7 @@ std::string thread_label() {
   };
   thread_local constinit Label label{};
   if (label.generation != process_generation()) {
-    const std::string text = fmt::format("{}:{}", identity().description, gettid());
+    const std::string text = fmt::format("{}:{}", process_identity().host_and_pid, gettid());
     label.size = std::min(text.size(), label.text.size());
     std::memcpy(label.text.data(), text.data(), label.size);
     label.generation = process_generation();
@@ -165,8 +168,8 @@ std::string thread_label() {
 }
 
 // The address of this weak reference is null unless the ThreadSanitizer runtime is linked in.
-[[gnu::weakref("__tsan_acquire")]] static void sanitizer_function(void*);
+[[gnu::weakref("__tsan_acquire")]] static void tsan_acquire_weak_ref(void*);
 
-bool has_thread_sanitizer() noexcept { return &sanitizer_function != nullptr; }
+bool has_thread_sanitizer() noexcept { return &tsan_acquire_weak_ref != nullptr; }
 
 }  // namespace memcachedlock::detail

@@ -6,14 +6,14 @@
 
 namespace memcachedlock::detail {
 
-/// A std::stop_source for a resource that only this process owns. In a forked child, the copy is
-/// stopped within a second after the parent exits, as happens with daemon(). It is not stopped
-/// earlier, because a stop callback that writes to a pipe would reach the parent, which still owns
-/// the resource.
+/// A std::stop_source that signals the loss of a resource that only this process owns. A forked
+/// child has a copy of the source, on which the library requests a stop within a second after the
+/// parent exits (as it does in daemon()). The stop is not requested earlier, because a stop
+/// callback that writes to a pipe would reach the parent, which still owns the resource.
 ///
-/// The copy is never stopped if the parent had application threads other than the one that forked.
-/// Their stop callbacks live on stacks that the child reuses for new threads, and may block on
-/// mutexes that those threads held.
+/// The child's copy is never stopped if the parent had application threads other than the one that
+/// forked. Their stop callbacks live on stacks that the child reuses for new threads, and may block
+/// on mutexes that those threads held.
 class ProcessStopSource {
  public:
   explicit ProcessStopSource(const std::stop_source& source = {});
@@ -23,10 +23,11 @@ class ProcessStopSource {
   [[nodiscard]] const std::stop_source& source() const noexcept { return registration_->source; }
 
  private:
-  friend struct ProcessStops;
+  friend struct StopSourceRegistry;
   struct Registration {
     std::stop_source source;
-    /// The generation of the process that owns the source or has already stopped it.
+    /// The process_generation() of the process that created the source, or of the forked child that
+    /// has stopped its copy.
     unsigned generation;
   };
   const std::list<Registration>::iterator registration_;

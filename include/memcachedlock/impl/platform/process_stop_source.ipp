@@ -19,33 +19,35 @@
 namespace memcachedlock::detail {
 
 /// The registry of all ProcessStopSource objects in this process.
-struct ProcessStops {
+struct StopSourceRegistry {
   /// The registry is never destroyed, because locks may still be in use during static destruction.
   /// It is created without a mutex, because a forked child could inherit one in the locked state.
-  static ProcessStops& instance() {
-    static constinit std::atomic<ProcessStops*> singleton{nullptr};
-    if (ProcessStops* const all = singleton.load()) return *all;
-    auto fresh = std::make_unique<ProcessStops>();
-    ProcessStops* existing = nullptr;
-    if (!singleton.compare_exchange_strong(existing, fresh.get())) return *existing;
-    pthread_atfork(before_fork, nullptr, in_child);
-    return *fresh.release();
+  static StopSourceRegistry& instance() {
+    static constinit std::atomic<StopSourceRegistry*> singleton{nullptr};
+    if (StopSourceRegistry* const loaded = singleton.load()) return *loaded;
+    auto created = std::make_unique<StopSourceRegistry>();
+    StopSourceRegistry* existing = nullptr;
+    if (!singleton.compare_exchange_strong(existing, created.get())) return *existing;
+    pthread_atfork(before_fork, nullptr, after_fork_in_child);
+    return *created.release();
   }
 
   static void before_fork() {
     const ErrnoSaver errno_saver;
-    ProcessStops& stops = instance();
-    stops.parent = getpid();
-    stops.notifies_child = stops.any() && !Scheduler::is_background() && has_only_library_threads();
+    StopSourceRegistry& registry = instance();
+    registry.parent = getpid();
+    registry.should_child_stop_sources =
+        registry.has_registrations() && !Scheduler::is_background() && has_only_library_threads();
   }
-  static void in_child() {
-    if (!instance().notifies_child) return;
+  static void after_fork_in_child() {
+    if (!instance().should_child_stop_sources) return;
     try {
       constexpr std::chrono::milliseconds time_for_exec{200};
-      Scheduler::for_callbacks().schedule(std::make_shared<NotifyChild>(instance().parent),
-                                          NotifyChild::after(time_for_exec));
+      Scheduler::for_callbacks().schedule(
+          std::make_shared<StopSourcesAfterParentExit>(instance().parent),
+          StopSourcesAfterParentExit::times_after(time_for_exec));
     } catch (const std::exception&) {
-      // Without a thread or memory, the child's sources are simply not stopped.
+      // No thread could be created or memory ran out, so the inherited sources are never stopped.
     }
   }
   /// Returns whether all other threads belong to the library. The link count of /proc/self/task is
@@ -56,56 +58,58 @@ struct ProcessStops {
   }
 
   /// Runs in a forked child. Polls until the parent has exited, then stops the inherited sources.
-  struct NotifyChild final : Scheduler::Task {
-    explicit NotifyChild(pid_t parent_pid) : parent(parent_pid) {}
-    static Scheduler::Times after(std::chrono::milliseconds pause) {
-      return Scheduler::Times::at(Clock::now() + pause);
+  struct StopSourcesAfterParentExit final : Scheduler::Task {
+    explicit StopSourcesAfterParentExit(pid_t parent_pid) : parent(parent_pid) {}
+    static Scheduler::Times times_after(std::chrono::milliseconds delay) {
+      return Scheduler::Times::at(Clock::now() + delay);
     }
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
       // getppid() returns 0 if the parent is in another PID namespace, where its exit is invisible.
-      if (const pid_t now = getppid(); now == parent || now == 0) return after(max_sleep);
-      while (auto source = instance().take_inherited()) source->request_stop();
+      if (const pid_t current_parent = getppid(); current_parent == parent || current_parent == 0)
+        return times_after(max_sleep);
+      while (auto source = instance().take_inherited_source()) source->request_stop();
       return std::nullopt;
     }
     const pid_t parent;
   };
-  std::optional<std::stop_source> take_inherited() {
+  std::optional<std::stop_source> take_inherited_source() {
     const MutexLock lock(atfork_mutex);
-    const auto found = std::find_if(all.begin(), all.end(), [](const auto& registration) {
-      return registration.generation != process_generation();
-    });
-    if (found == all.end()) return std::nullopt;
+    const auto found = std::find_if(
+        registrations.begin(), registrations.end(),
+        [](const auto& registration) { return registration.generation != process_generation(); });
+    if (found == registrations.end()) return std::nullopt;
     found->generation = process_generation();
     return found->source;
   }
 
-  bool any() const {
+  bool has_registrations() const {
     const MutexLock lock(atfork_mutex);
-    return !all.empty();
+    return !registrations.empty();
   }
 
-  std::list<ProcessStopSource::Registration> all MCL_GUARDED_BY(atfork_mutex);
+  std::list<ProcessStopSource::Registration> registrations MCL_GUARDED_BY(atfork_mutex);
   // The process that performed the most recent fork.
   pid_t parent = 0;
-  // Whether the child of that fork must run NotifyChild.
-  bool notifies_child = false;
+  // Whether the child of the most recent fork must stop its inherited sources once the parent
+  // exits.
+  bool should_child_stop_sources = false;
 };
 
 ProcessStopSource::ProcessStopSource(const std::stop_source& source)
     : registration_([&] {
-        ProcessStops& stops = ProcessStops::instance();
-        std::list<Registration> fresh{{source, process_generation()}};
-        const auto registration = fresh.begin();
+        StopSourceRegistry& registry = StopSourceRegistry::instance();
+        std::list<Registration> new_node{{source, process_generation()}};
+        const auto registration = new_node.begin();
         const MutexLock lock(atfork_mutex);
-        stops.all.splice(stops.all.end(), fresh);
+        registry.registrations.splice(registry.registrations.end(), new_node);
         return registration;
       }()) {}
 
 ProcessStopSource::~ProcessStopSource() {
-  ProcessStops& stops = ProcessStops::instance();
+  StopSourceRegistry& registry = StopSourceRegistry::instance();
   std::list<Registration> discarded;
   const MutexLock lock(atfork_mutex);
-  discarded.splice(discarded.end(), stops.all, registration_);
+  discarded.splice(discarded.end(), registry.registrations, registration_);
 }
 
 }  // namespace memcachedlock::detail

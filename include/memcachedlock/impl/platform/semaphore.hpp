@@ -30,13 +30,13 @@ class Semaphore {
   }
   /// Returns false if the wait times out after `limit`.
   [[nodiscard]] bool wait_for(std::chrono::nanoseconds limit) {
-    timespec end{};
-    clock_gettime(clock_id, &end);
-    constexpr long second = 1'000'000'000;
-    const auto nanoseconds = end.tv_nsec + limit.count();
-    end.tv_sec += static_cast<time_t>(nanoseconds / second);
-    end.tv_nsec = static_cast<long>(nanoseconds % second);
-    while (wait_until(end) != 0) {
+    timespec deadline{};
+    clock_gettime(clock_id, &deadline);
+    constexpr long nanoseconds_per_second = 1'000'000'000;
+    const auto nanoseconds = deadline.tv_nsec + limit.count();
+    deadline.tv_sec += static_cast<time_t>(nanoseconds / nanoseconds_per_second);
+    deadline.tv_nsec = static_cast<long>(nanoseconds % nanoseconds_per_second);
+    while (wait_until(deadline) != 0) {
       if (errno != EINTR) return false;
     }
     return is_posted_.load(std::memory_order_acquire);
@@ -45,14 +45,17 @@ class Semaphore {
  private:
 #if defined(__GLIBC__) && __GLIBC__ * 100 + __GLIBC_MINOR__ >= 230
   static constexpr clockid_t clock_id = CLOCK_MONOTONIC;
-  int wait_until(const timespec& end) { return sem_clockwait(&semaphore_, clock_id, &end); }
+  int wait_until(const timespec& deadline) {
+    return sem_clockwait(&semaphore_, clock_id, &deadline);
+  }
 #else
   static constexpr clockid_t clock_id = CLOCK_REALTIME;
-  int wait_until(const timespec& end) { return sem_timedwait(&semaphore_, &end); }
+  int wait_until(const timespec& deadline) { return sem_timedwait(&semaphore_, &deadline); }
 #endif
 
   sem_t semaphore_{};
-  // Shows the synchronization to ThreadSanitizer, which does not intercept sem_clockwait().
+  // Exists only so that ThreadSanitizer sees that post() happens before wait_for() returns, because
+  // it does not intercept sem_clockwait().
   std::atomic<bool> is_posted_{false};
 };
 

@@ -21,18 +21,18 @@ auto open_to_read(const std::string& path) {
   return std::unique_ptr<std::FILE, CloseFile>(std::fopen(path.c_str(), "re"));
 }
 
-/// Returns the lowest `pids.max` of `group` and its ancestors. The mount point itself is checked
-/// too, because a container may see its own cgroup there, whatever the cgroup's name.
-std::size_t lowest_cgroup_limit(const std::string& mount, std::string group) {
-  std::size_t lowest = std::numeric_limits<std::size_t>::max();
-  for (group += '/'; group.starts_with('/');) {
-    group.erase(group.rfind('/'));
-    const auto file = open_to_read(mount + group + "/pids.max");
+/// Returns the lowest `pids.max` of `cgroup_path` and its ancestors. The mount point itself is
+/// checked too, because a container may see its own cgroup there, whatever the cgroup's name.
+std::size_t lowest_cgroup_limit(const std::string& mount, std::string cgroup_path) {
+  std::size_t lowest_limit = std::numeric_limits<std::size_t>::max();
+  for (cgroup_path += '/'; cgroup_path.starts_with('/');) {
+    cgroup_path.erase(cgroup_path.rfind('/'));
+    const auto file = open_to_read(mount + cgroup_path + "/pids.max");
     std::size_t group_limit = 0;
     if (file && std::fscanf(file.get(), "%zu", &group_limit) == 1)
-      lowest = std::min(lowest, group_limit);
+      lowest_limit = std::min(lowest_limit, group_limit);
   }
-  return lowest;
+  return lowest_limit;
 }
 
 }  // namespace
@@ -40,21 +40,22 @@ std::size_t lowest_cgroup_limit(const std::string& mount, std::string group) {
 std::size_t task_limit(const std::string& root) {
   const ErrnoSaver errno_saver;
   const NoCancellation no_cancellation;
-  std::size_t lowest = std::numeric_limits<std::size_t>::max();
-  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < lowest)
-    lowest = static_cast<std::size_t>(limit.rlim_cur);
-  const auto groups = open_to_read(root + "/proc/self/cgroup");
+  std::size_t lowest_limit = std::numeric_limits<std::size_t>::max();
+  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < lowest_limit)
+    lowest_limit = static_cast<std::size_t>(limit.rlim_cur);
+  const auto cgroup_file = open_to_read(root + "/proc/self/cgroup");
   std::array<char, 4'096> line{};
-  while (groups && std::fscanf(groups.get(), "%*d:%4095[^\n]", line.data()) == 1) {
+  while (cgroup_file && std::fscanf(cgroup_file.get(), "%*d:%4095[^\n]", line.data()) == 1) {
     // In cgroup v2, the controller name is empty and the hierarchy is mounted without a
     // subdirectory.
     for (const std::string controller : {"", "pids"}) {
       if (!std::string_view(line.data()).starts_with(controller + ':')) continue;
       const std::string mount = (root + "/sys/fs/cgroup/").append(controller);
-      lowest = std::min(lowest, lowest_cgroup_limit(mount, &line.at(controller.size() + 1)));
+      lowest_limit =
+          std::min(lowest_limit, lowest_cgroup_limit(mount, &line.at(controller.size() + 1)));
     }
   }
-  return lowest;
+  return lowest_limit;
 }
 
 }  // namespace memcachedlock::detail

@@ -9,7 +9,8 @@
 namespace memcachedlock::detail {
 
 /// Restores errno on destruction. Application code that runs under a lock may report an error
-/// through errno, and its caller reads errno only after our release has run.
+/// through errno, and releasing the lock must not overwrite that value before the application reads
+/// it.
 class ErrnoSaver {
  public:
   ErrnoSaver() noexcept = default;

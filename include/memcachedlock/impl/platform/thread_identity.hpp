@@ -14,19 +14,21 @@ std::shared_ptr<const void> this_thread_token();
 /// Like this_thread_token(), but returns null in a thread that has never called
 /// this_thread_token().
 std::shared_ptr<const void> existing_thread_token() noexcept;
-/// Returns a per-thread reference counter. Each of the thread's holds keeps a copy, so use_count()
-/// is the number of copies plus one for the thread itself. Throws like this_thread_token().
+/// Returns a pointer whose reference count tracks how many locks the calling thread holds. Each
+/// held lock keeps a copy of the pointer, so use_count() is the number of copies plus one for the
+/// thread itself. Throws like this_thread_token().
 std::shared_ptr<const void> this_thread_hold_counter();
 
 /// A weak reference to an object that this thread created and that any thread may destroy.
 struct ThreadObject {
-  std::size_t hash;  ///< For a lease, the hash of its lock.
+  std::size_t hash;  ///< For a lease, the hash of the lock that it holds. Otherwise 0.
   std::weak_ptr<void> object;
 };
 using ThreadObjects = std::vector<ThreadObject>;
 enum class ThreadObjectKind { lease, outer_attempt };
-/// Returns the calling thread's list of that kind, which lives as long as this_thread_token().
-/// Returns null if the thread has no token yet.
+/// Returns the calling thread's list of leases or of outer transaction attempts, depending on
+/// `kind`. The list lives until the thread exits. Returns null if the thread has never called
+/// this_thread_token().
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -20,39 +20,41 @@ struct ThreadData {
 
 // The pthread key plus one, or 0 until the key is created. A function-local static would not work,
 // because a child forked during its initialization would block on its guard forever.
-constinit std::atomic<unsigned> created_key{0};
+constinit std::atomic<unsigned> thread_data_key_plus_one{0};
 
-void check(int error) {
+void throw_if_pthread_error(int error) {
   if (error != 0) throw std::system_error(error, std::generic_category(), "thread-specific data");
 }
 
-pthread_key_t key() {
-  unsigned known = created_key.load();
-  if (known != 0) return known - 1;
-  pthread_key_t fresh{};
+pthread_key_t thread_data_key() {
+  unsigned key_plus_one = thread_data_key_plus_one.load();
+  if (key_plus_one != 0) return key_plus_one - 1;
+  pthread_key_t new_key{};
   // This destructor runs after the destructors of the thread's thread_local objects.
-  check(pthread_key_create(&fresh, [](void* data) { delete static_cast<ThreadData*>(data); }));
-  if (created_key.compare_exchange_strong(known, fresh + 1)) return fresh;
-  pthread_key_delete(fresh);
-  return known - 1;
+  throw_if_pthread_error(
+      pthread_key_create(&new_key, [](void* data) { delete static_cast<ThreadData*>(data); }));
+  if (thread_data_key_plus_one.compare_exchange_strong(key_plus_one, new_key + 1)) return new_key;
+  pthread_key_delete(new_key);
+  return key_plus_one - 1;
 }
 
-ThreadData* known_thread_data() noexcept {
-  const unsigned known = created_key.load();
-  return known != 0 ? static_cast<ThreadData*>(pthread_getspecific(known - 1)) : nullptr;
+ThreadData* existing_thread_data() noexcept {
+  const unsigned key_plus_one = thread_data_key_plus_one.load();
+  return key_plus_one != 0 ? static_cast<ThreadData*>(pthread_getspecific(key_plus_one - 1))
+                           : nullptr;
 }
 
 ThreadData& this_thread_data() {
-  if (ThreadData* const known = known_thread_data()) return *known;
+  if (ThreadData* const existing = existing_thread_data()) return *existing;
   auto data = std::make_unique<ThreadData>();
-  check(pthread_setspecific(key(), data.get()));
+  throw_if_pthread_error(pthread_setspecific(thread_data_key(), data.get()));
   return *data.release();
 }
 
 }  // namespace
 
 Token existing_thread_token() noexcept {
-  const ThreadData* const data = known_thread_data();
+  const ThreadData* const data = existing_thread_data();
   return data != nullptr ? data->token : nullptr;
 }
 
@@ -61,7 +63,7 @@ Token this_thread_token() { return this_thread_data().token; }
 std::shared_ptr<const void> this_thread_hold_counter() { return this_thread_data().hold_counter; }
 
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept {
-  ThreadData* const data = known_thread_data();
+  ThreadData* const data = existing_thread_data();
   return data != nullptr ? &data->objects[static_cast<std::size_t>(kind)] : nullptr;
 }
 
