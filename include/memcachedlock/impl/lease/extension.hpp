@@ -8,8 +8,8 @@
 
 namespace memcachedlock::detail {
 
-/// Renews each lease for at least `length`. Call run(), or call step() until every batch has been
-/// sent, and then call finish().
+/// Renews each lease for at least `length`, with one batch of requests per server. Call run(), or
+/// call step() until every batch has been sent, and then call finish().
 class Extension final : public ServerBatches<RenewalCall> {
  public:
   Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason);

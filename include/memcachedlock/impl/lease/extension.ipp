@@ -15,9 +15,10 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
 
-  // A fail-open lock can run without memcached, so the circuit breaker readily rejects its
-  // requests. However, this extension may be for a nested fail-closed lock, which cannot proceed
-  // without the response. An extension by an acquire is therefore not sent as fail-open.
+  // While a server is failing, the circuit breaker rejects the requests of fail-open locks early,
+  // because they can run without memcached. However, an acquire may be extending this lease on
+  // behalf of a nested fail-closed lock, which needs the response. Such an extension therefore uses
+  // the breaker's rules for majority locks instead.
   const bool needs_response =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope breaker_scope(lock->cluster,
@@ -35,24 +36,24 @@ bool Extension::finish() {
   bool is_lost = false;
   std::exception_ptr first_error;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
-    const auto renewed = std::ranges::count(replicas, true, &RenewalCall::is_renewed);
-    const auto failed = std::ranges::find_if(
+    const auto renewed_count = std::ranges::count(replicas, true, &RenewalCall::was_renewed);
+    const auto failed_call = std::ranges::find_if(
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
-    const bool has_quorum = static_cast<std::size_t>(renewed) >= lease.spec().quorum_size();
-    if (!has_quorum && failed == replicas.end()) lease.mark_lost();
+    const bool has_quorum = static_cast<std::size_t>(renewed_count) >= lease.spec().quorum_size();
+    if (!has_quorum && failed_call == replicas.end()) lease.mark_lost();
     if (has_quorum) lease.renewal_policy().lengthen(replicas.front().length);
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;
-      // The application learns of the loss from the result of its extend call. ZLock is the
-      // exception, because ZLock::run() discards that result.
+      // No warning is needed if the application learns of the loss from the result of its extend
+      // call. A ZLock still needs the warning, because ZLock::run() discards that result.
       if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
       // Report the loss now only if the application requested the extension. An acquire that finds
       // the lease lost releases it, and that release reports the loss.
       if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
-      if (!first_error) first_error = failed->error;
+      if (!first_error) first_error = failed_call->error;
     } else if (is_for_caller) {
       lease.restart_max_hold();
       lease.notify(lease.routed_lock(), {.kind = EventKind::extended});

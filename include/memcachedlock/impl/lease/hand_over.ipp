@@ -30,45 +30,47 @@ bool has_reached_hand_over_limit(const Cohort& cohort) {
          Clock::now() - cohort.since >= max_cohort_duration;
 }
 
-/// Returns whether the waiting thread `next` may replace the current holder in memcached. A thread
-/// that has already joined the queue in memcached may not, and must wait for its turn there.
+/// Returns whether the waiting thread `next_waiter` may replace the current holder in memcached. A
+/// thread that has already joined the queue in memcached may not, and must wait for its turn there.
 ///
 /// If other clients also hold or wait for the lock, two more cases are excluded. A shared lock is
 /// not handed over, because the new reader would overtake waiting writers. Neither is a lock with a
 /// named owner, because other threads or processes with that owner name may depend on the holder's
 /// entry.
-bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
+bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next_waiter, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   if (has_reached_hand_over_limit(cohort) && own.record.waiters() != 0) return false;
-  const RoutedLock& waiter_lock = next.lock_request().lock;
+  const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
   if (waiter_lock.server().name() != own.lock.server().name()) return false;
-  if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
+  if (next_waiter.is_queued() || !own.record.holds(own.acquisition_id)) return false;
   if (own.record.entries.size() == 1) return true;
   const Capacity capacity = own.lock->capacity;
   if (capacity == unlimited || waiter_lock->capacity != capacity) return false;
   return own.record.find(own.acquisition_id)->owner() == "-" &&
-         !next.lock_request().owner.is_named();
+         !next_waiter.lock_request().owner.is_named();
 }
 
-/// Returns whether the thread `next` may take over the holder's entry unchanged, which needs no
-/// request (PROTOCOL.md, "Rules of reused entries").
-bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next,
+/// Returns whether the thread `next_waiter` may take over the holder's entry unchanged, which needs
+/// no request (PROTOCOL.md, "Rules of reused entries").
+bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next_waiter,
                             const Cohort& cohort) MCL_REQUIRES(own.mutex) {
   // Reusing the entry sends no request, so it cannot detect that other processes have started to
   // wait. Stop after a limited number of hand-overs, so that those processes do not starve.
-  if (has_reached_hand_over_limit(cohort) || !may_hand_over(own, next, cohort)) return false;
+  if (has_reached_hand_over_limit(cohort) || !may_hand_over(own, next_waiter, cohort)) return false;
 
   // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
   // write of its own.
   if (own.unacked_writes > 0) return false;
 
-  // The server list and restart checks for this entry were made with the holder's client and
-  // `timeout`, so the next thread must use the same client and `timeout`.
-  const RoutedLock& waiter_lock = next.lock_request().lock;
+  // The acquire that wrote this entry checked the server list and checked for a recent restart.
+  // Those results are valid only for the same client and `timeout`, so the next thread must match
+  // both.
+  const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
   const bool has_same_settings = waiter_lock->may_reuse_entry() &&
                                  waiter_lock->cluster == own.lock->cluster &&
                                  waiter_lock->options.timeout == own.lock->options.timeout;
-  const bool has_time_to_renew = own.until.load() - Clock::now() >= next.lock_request().lease / 2;
+  const bool has_time_to_renew =
+      own.until.load() - Clock::now() >= next_waiter.lock_request().lease / 2;
   return has_same_settings && has_time_to_renew && own.lock.is_current();
 }
 
@@ -98,19 +100,19 @@ Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& waiter_loc
 /// Transfers the lock to `lock_request` under a new acquisition id. Rewrites the record if the
 /// current holder is its only entry, and appends a log operation otherwise.
 Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
-                      const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
+                      const std::string& acquisition_id, bool& was_stored) MCL_REQUIRES(own.mutex) {
   assert(own.record.holds(own.acquisition_id));
   Server& server = own.lock.server();
-  const HoldStatistics hold = own.lock->stats.hold_stats_after_release(own.record.hold);
+  const HoldStatistics hold_stats = own.lock->stats.hold_stats_after_release(own.record.hold);
   Handoff handoff;
   handoff.server = &lock_request.lock.server();
   handoff.acquisition_id = acquisition_id;
   handoff.started = Clock::now();
   handoff.lease = lock_request.lease;
-  Server::Write write{.key = &own.lock->key, .cas = own.cas, .stored = &stored};
+  Server::Write write{.key = &own.lock->key, .cas = own.cas, .stored = &was_stored};
   if (own.record.entries.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
-    record.hold = hold;
+    record.hold = hold_stats;
     write.command = Server::Command::cas;
     write.record = &record;
     write.lifetime = lease_lifetime(acquisition_id, lock_request);
@@ -124,7 +126,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
     write.command = Server::Command::append;
     write.wait = entry.lease;
     append_handoff_op(write.log_ops, own.acquisition_id, entry);
-    if (hold.typical.count() != 0) append_hold_stats_op(write.log_ops, hold);
+    if (hold_stats.typical.count() != 0) append_hold_stats_op(write.log_ops, hold_stats);
     handoff.snapshot = server.write_and_read(write);
     handoff.end = handoff.snapshot.end;
   }
@@ -141,27 +143,27 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
   // restoring theirs, and would take the next thread's entry as a sign that a new client has
   // acquired the lock.
   if (own.was_rewritten_after_restart) return false;
-  auto next = LocalQueue::claim(*own.lock);
-  if (!next) return false;
+  auto next_waiter = LocalQueue::claim(*own.lock);
+  if (!next_waiter) return false;
 
-  const LockRequest& lock_request = next->lock_request();
-  if (policy.is_reusable() && may_reuse_holder_entry(own, *next, cohort)) {
+  const LockRequest& lock_request = next_waiter->lock_request();
+  if (policy.is_reusable() && may_reuse_holder_entry(own, *next_waiter, cohort)) {
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
-    // Once `is_needed` is cleared, the old lease can no longer renew or remove the entry.
+    // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
     if (!own.is_needed.exchange(false)) return false;
-    if (!next->deliver(std::move(handoff)))
+    if (!next_waiter->deliver(std::move(handoff)))
       schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
     return true;
   }
 
-  for (int tries = 0; tries < max_tries && may_hand_over(own, *next, cohort); ++tries) {
-    const bool was_alone = own.record.entries.size() == 1;
-    // Only this attempt uses the new id. If the request gets no response, the entry can therefore
-    // be removed without affecting a lock that the waiter acquires by itself in the meantime.
+  for (int tries = 0; tries < max_tries && may_hand_over(own, *next_waiter, cohort); ++tries) {
+    const bool was_only_entry = own.record.entries.size() == 1;
+    // Use a fresh id for each hand-over attempt. If the request gets no response, we remove the
+    // entry with that id, which cannot affect a lock that the waiter has since acquired by itself.
     const std::string acquisition_id = next_acquisition_id();
-    bool stored = false;
+    bool was_stored = false;
     try {
-      Handoff handoff = write_handoff(own, lock_request, acquisition_id, stored);
+      Handoff handoff = write_handoff(own, lock_request, acquisition_id, was_stored);
       const auto& found = handoff.record;
       if (found && found->holds(acquisition_id)) {
         // If no other process is waiting, none can starve, so restart the count and the timer that
@@ -171,7 +173,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
 
         // If the waiting thread has given up in the meantime, remove the entry that was just
         // written for it, so that the lock passes to the next waiter.
-        if (!next->deliver(std::move(handoff)))
+        if (!next_waiter->deliver(std::move(handoff)))
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
         return true;
       }
@@ -179,10 +181,11 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
       // Another client has joined the queue or also holds the lock, so refresh the cached record.
       own.record = *found;
       own.cas = handoff.snapshot.lock->cas;
-      // The append did not take effect, because the item has no room for another log operation.
-      if (!was_alone) return false;
+      // With several entries, the hand-over is an append, which cannot conflict. It can only have
+      // failed because the memcached item is full, so a retry would not help.
+      if (!was_only_entry) return false;
     } catch (const std::exception&) {  // Includes std::bad_alloc.
-      if (stored) schedule_removal(lock_request.lock, acquisition_id);
+      if (was_stored) schedule_removal(lock_request.lock, acquisition_id);
       throw;
     }
   }

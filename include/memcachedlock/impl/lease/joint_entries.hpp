@@ -19,20 +19,20 @@ namespace memcachedlock::detail {
 /// as long as at least one entry is needed and no needed entry has expired.
 ///
 /// Thread safe.
-class JointEntries final : private RenewedEntry::Siblings {
+class JointEntries final : private RenewedEntry::LeaseEntries {
  public:
   JointEntries(KeyLease& lease, Granted&& granted)
-      : lease_(lease), first_(lease, *this, std::move(granted)) {}
+      : lease_(lease), first_entry_(lease, *this, std::move(granted)) {}
 
   /// Returns the entry with which the lock was acquired. It may have been dropped since.
-  [[nodiscard]] RenewedEntry& first() noexcept { return first_; }
-  [[nodiscard]] const RenewedEntry& first() const noexcept { return first_; }
+  [[nodiscard]] RenewedEntry& first() noexcept { return first_entry_; }
+  [[nodiscard]] const RenewedEntry& first() const noexcept { return first_entry_; }
   /// Calls `f` with each entry that has not been dropped.
   template <class F>
   void for_each(const F& f) {
-    for (RenewedEntry* renewed_entry = &first_; renewed_entry != nullptr;
+    for (RenewedEntry* renewed_entry = &first_entry_; renewed_entry != nullptr;
          renewed_entry = renewed_entry->next()) {
-      if (renewed_entry->own.is_needed.load()) f(*renewed_entry);
+      if (renewed_entry->held_entry.is_needed.load()) f(*renewed_entry);
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
@@ -52,27 +52,27 @@ class JointEntries final : private RenewedEntry::Siblings {
   /// the release began. Throws Unavailable, ServerError.
   Release release(bool was_held);
   void remove_all_async() noexcept;
-  void remove_others_async() noexcept;  ///< Removes every entry except first().
+  void remove_all_but_first_async() noexcept;  ///< Removes every entry except first().
   void stop_renewal() noexcept;
 
  private:
   class RepairTask;
   bool reconcile_placement(Renewal& renewal,
-                           const std::optional<VersionedMetadata>& versioned) override;
+                           const std::optional<VersionedMetadata>& server_metadata) override;
   std::string repair_placement_async(const Renewal& renewal) override;
   [[nodiscard]] const RenewedEntry* oldest_needed_entry() const noexcept override;
 
-  bool renew_at(RenewedEntry& renewed_entry, std::chrono::milliseconds length, RenewalKind kind);
+  bool renew_entry(RenewedEntry& renewed_entry, std::chrono::milliseconds length, RenewalKind kind);
   void repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                         std::chrono::milliseconds length);
-  void acquire_at(Server& other, RenewedEntry& existing);
-  [[nodiscard]] bool is_live() const;
-  [[nodiscard]] bool is_still_valid() const;
+  void add_entry_at_server(Server& second_server, RenewedEntry& existing_entry);
+  [[nodiscard]] bool is_held_or_reserved() const;
+  [[nodiscard]] bool is_lease_still_valid() const;
   [[nodiscard]] bool is_held_at(const Server& server);
   void drop_entries_except(RenewedEntry& renewed_entry);
 
   KeyLease& lease_;
-  RenewedEntry first_;
+  RenewedEntry first_entry_;
   Mutex mutex_{Mutex::joint_entries};  // Serializes adding and dropping entries.
   std::string repair_error_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> is_repairing_{false};

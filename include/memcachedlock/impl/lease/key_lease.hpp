@@ -36,22 +36,22 @@ using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
 
 /// Returns the worse of two outcomes: `lost` is worse than `unavailable`, which is worse than
 /// `released`.
-[[nodiscard]] constexpr Release worst(Release one, Release other) {
-  if (one == Release::lost || other == Release::lost) return Release::lost;
-  return one == Release::unavailable ? one : other;
+[[nodiscard]] constexpr Release worst(Release left, Release right) {
+  if (left == Release::lost || right == Release::lost) return Release::lost;
+  return left == Release::unavailable ? left : right;
 }
 
 enum class ExtendReason {
-  /// The application asked for the extension. It restarts LockOptions::max_hold and is reported to
-  /// the observer.
+  /// The application asked for the extension. The LockOptions::max_hold period starts over, and the
+  /// observer is notified.
   by_caller,
   /// An acquire extends a lease that is already held, for example while it waits for other keys.
   by_acquire
 };
 
 /// One owner's lease on one key. This base class manages the state, the loss signal, the watchdog,
-/// the `at_least` deadline and the observer events. Its RenewalPolicy decides how long the lease
-/// should last, and subclasses manage the entries in memcached.
+/// the minimum lock time (`at_least`) and the observer events. Its RenewalPolicy decides how long
+/// the lease should last, and subclasses manage the entries in memcached.
 ///
 /// A lost lease never becomes held again, and a forked child does not hold its parent's leases. All
 /// lock objects through which the owner has acquired the key reentrantly share one KeyLease. Thread
@@ -65,16 +65,18 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] std::chrono::milliseconds remaining() const final;
   [[nodiscard]] FencingToken token_of(std::string_view key) const final;
   [[nodiscard]] std::stop_token lost() final;
-  [[nodiscard]] bool is_reporting_loss() const final { return loss_.is_reporting(); }
+  [[nodiscard]] bool is_reporting_loss() const final { return loss_signal_.is_in_stop_callback(); }
   [[nodiscard]] const char* loss_advice() const noexcept final;
   void warn_if_lost() noexcept final;
 
-  /// Returns the lock, routed to the server where it was first acquired.
+  /// Returns the lock's configuration together with the server where it was first acquired.
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_; }
   [[nodiscard]] State state() const noexcept { return state_.load(); }
   /// Returns whether the lease was inherited through fork(). If so, its mutexes may stay locked
   /// forever and must not be used.
-  [[nodiscard]] bool is_inherited() const noexcept { return generation_ != process_generation(); }
+  [[nodiscard]] bool is_inherited() const noexcept {
+    return process_generation_at_acquire_ != process_generation();
+  }
   /// Returns the expiry of the lease according to the responses received so far.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
   /// Returns the time until which the key counts as held. This is normally valid_until(). It is
@@ -96,22 +98,25 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   }
   /// Arranges for `source` to be stopped when the lease is lost.
   void on_loss(const std::stop_source& source);
-  /// Changes the state from held to lost. The watchdog or the release announces the loss later.
+  /// Changes the state from held to lost. This runs no callbacks. The background watchdog task or
+  /// the release calls announce_loss() later.
   void mark_lost() const noexcept;
   /// Stops the tokens returned by lost() and notifies the observer. Idempotent.
   void announce_loss();
-  /// Announces the loss if the lease is lost. For background threads. Also warns if the holder has
-  /// never called lost(), because such a holder may never release the lock and find out.
+  /// Calls announce_loss() if the lease is lost. Background threads use this. It also logs a
+  /// warning if the holder has never requested a stop token with lost(), because that holder would
+  /// otherwise learn of the loss only at its release, which may never come.
   void announce_if_lost();
   /// Records that the application has learned of the loss through a result, an exception or a token
-  /// from lost(), which suppresses the warning.
+  /// from lost(), so that warn_if_lost() stays silent.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
   /// Schedules the loss to be announced 10 s after the lease expires, unless a release reports it
-  /// first. This covers leases without a watchdog, since starting one for every lease would slow
-  /// down each acquire. Throws like start_watchdog().
-  void schedule_overrun_report();
+  /// first. This is for leases that have no watchdog (the background task that reports a loss on
+  /// time), since starting one for every lease would slow down each acquire. Throws
+  /// std::system_error if no thread can be started.
+  void schedule_expiry_report();
   /// Returns whether the lease was lost. The result remains valid after the release.
-  [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.has_fired(); }
+  [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_signal_.has_fired(); }
 
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
@@ -123,9 +128,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
     return renewal_policy_.next_length(last_lease_length());
   }
-  /// Returns whether a lease that no application code has seen ended early, for one of two reasons.
-  /// Either its short initial duration ran out while a full-length lease would still be valid, or a
-  /// nested acquire gave the lease up in order to wait.
+  /// Returns whether the lease ended before its `timeout`, and before any application code saw it.
+  /// This happens if with_zlock()'s short initial lease expired without a renewal, or if a nested
+  /// acquire released this lock so as not to hold it while waiting for another.
   [[nodiscard]] bool has_ended_early_while_unexposed() const;
 
   /// Starts renewing the lease in the background. If the lease needs no renewals, this only
@@ -139,10 +144,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void renew_until(Clock::time_point limit) noexcept;
   /// Starts background renewal if the `options` of a reentrant acquire ask for it.
   void renew_if_requested(const LockOptions& options) noexcept;
-  /// Recomputes RenewalPolicy::limit() from the current time, and restarts renewal if necessary.
+  /// Starts the LockOptions::max_hold period over from now, and resumes background renewal if it
+  /// had stopped.
   void restart_max_hold() noexcept;
 
-  /// Returns when LockOptions::at_least ends.
+  /// Returns when the minimum lock time (LockOptions::at_least) ends.
   [[nodiscard]] Clock::time_point at_least_end() const noexcept { return at_least_end_.load(); }
   void set_at_least_end(Clock::time_point end) noexcept { at_least_end_.store(end); }
   void waive_at_least() noexcept final { set_at_least_end({}); }
@@ -153,8 +159,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] virtual Replicas begin_release() noexcept = 0;
   /// Returns the outcome of the release for the whole key.
   [[nodiscard]] virtual Release end_release(const ReplicaOutcomes& outcomes) noexcept = 0;
-  /// Frees a key that no caller has used, without notifying the observer. Entries at servers that
-  /// do not respond are removed in the background.
+  /// Releases a lock that was never given to the application, without notifying the observer.
+  /// Entries at servers that do not respond are removed in the background.
   virtual void remove_now() noexcept { remove_async(); }
   /// Like remove_now(), but leaves all requests to background threads.
   virtual void remove_async() noexcept = 0;
@@ -184,17 +190,18 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
  protected:
   explicit KeyLease(RoutedLock lock);
 
-  /// Returns the time of the watchdog's next check, or nullopt to stop watching. Overrides may do
-  /// additional work, but must not send requests.
-  virtual std::optional<Clock::time_point> watch();
+  /// Called at each run of the watchdog, the background task that reports a loss. Returns when to
+  /// run it next, or nullopt to stop it. Overrides may do additional work, but must not send
+  /// requests.
+  virtual std::optional<Clock::time_point> on_watchdog_check();
 
   /// Throws std::system_error if the watchdog's thread can't be started.
   void start_watchdog();
   void stop_watchdog() noexcept;
   /// Returns the time of the watchdog's first check.
   [[nodiscard]] virtual Clock::time_point next_watchdog_check() const { return loss_deadline(); }
-  /// Restarts the watchdog when a reserved lock is held again, so that stop tokens returned earlier
-  /// by lost() still report a loss.
+  /// Restarts the watchdog when the owner resumes a lock that it had reserved, so that stop tokens
+  /// returned earlier by lost() still report a loss.
   void resume_watchdog();
   void notify_released(Release outcome) const noexcept;
 
@@ -216,13 +223,13 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
 
   const RoutedLock lock_;
-  const unsigned generation_ = process_generation();
+  const unsigned process_generation_at_acquire_ = process_generation();
   RenewalPolicy renewal_policy_;
   std::atomic<Clock::time_point> at_least_end_;
-  LossSignal loss_;
+  LossSignal loss_signal_;
   std::atomic<bool> is_loss_reported_{false};
-  enum class WatchdogMode { no, for_overrun, closely };
-  std::atomic<WatchdogMode> watchdog_mode_{WatchdogMode::no};
+  enum class WatchdogMode { off, after_expiry, at_loss_deadline };
+  std::atomic<WatchdogMode> watchdog_mode_{WatchdogMode::off};
   Watchdog watchdog_{*this};
 };
 

@@ -22,11 +22,11 @@ using std::chrono::milliseconds;
 
 namespace {
 
-constexpr const char* max_hold_text =
+constexpr const char* max_hold_advice =
     "it was held for the maximum time that LockOptions::max_hold allows";
 // This text deliberately does not advise a longer `timeout`, because applications choose a short
 // one so that other writers can overtake a slow call.
-constexpr const char* fail_open_overrun_text =
+constexpr const char* fail_open_timeout_advice =
     "a ZLock's timeout lets other writers overtake a slow call, and the store detects any "
     "conflicts; find out why this call was slow";
 
@@ -38,9 +38,10 @@ KeyLease::KeyLease(RoutedLock lock)
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
-  // Read resumable_until() before valid_until(). Another thread may extend the lease and then call
-  // expose(), which resets resumable_until(). In the opposite order, this thread could read the old
-  // expiry and the reset value, and wrongly conclude that the lease has expired.
+  // The order of the two reads matters. Another thread may extend a short initial lease and then
+  // call expose(), which resets resumable_until(). If valid_until() were read first, this thread
+  // could see the expiry from before the extension together with the reset value, and wrongly
+  // conclude that the lease has expired.
   const auto resumable = renewal_policy_.resumable_until();
   return std::max(resumable, valid_until());
 }
@@ -77,12 +78,12 @@ std::stop_token KeyLease::lost() {
   } catch (const std::exception&) {
     // Without a watchdog thread, the next call on the lease reports the loss.
   }
-  return loss_.token(state() == State::lost);
+  return loss_signal_.token(state() == State::lost);
 }
 
 void KeyLease::on_loss(const std::stop_source& source) {
   (void)lost();  // Starts the watchdog.
-  loss_.add(source);
+  loss_signal_.add(source);
 }
 
 void KeyLease::mark_lost() const noexcept {
@@ -95,16 +96,16 @@ void KeyLease::mark_lost() const noexcept {
 void KeyLease::announce_loss() {
   assert(state() != State::held);
   LocalQueue::wake(spec());
-  if (!loss_.fire()) return;
+  if (!loss_signal_.fire()) return;
   const auto now = Clock::now();
   Event event{.kind = EventKind::lost, .duration = now - renewal_policy_.since()};
-  if (has_reached_max_hold(now)) event.detail = max_hold_text;
+  if (has_reached_max_hold(now)) event.detail = max_hold_advice;
   notify(lock_, event);
 }
 
 void KeyLease::announce_if_lost() {
   if (state() != State::lost) return;
-  if (loss_.has_token()) note_reported_loss();
+  if (loss_signal_.was_token_requested()) note_reported_loss();
   announce_loss();
   warn_if_lost();
 }
@@ -126,12 +127,14 @@ bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
 const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
   if (const char* const advice = self_wait.advice) return advice;
-  if (has_reached_max_hold(now)) return max_hold_text;
+  if (has_reached_max_hold(now)) return max_hold_advice;
 
   const milliseconds length = renewal_policy_.length();
-  const bool has_overrun = !renewal_policy_.is_renewed() &&
-                           now + loss_margin(length) >= renewal_policy_.since() + length;
-  if (has_overrun) return spec().is_fail_open() ? fail_open_overrun_text : short_lease_advice;
+  const bool has_work_outlasted_lease =
+      !renewal_policy_.is_renewed() &&
+      now + loss_margin(length) >= renewal_policy_.since() + length;
+  if (has_work_outlasted_lease)
+    return spec().is_fail_open() ? fail_open_timeout_advice : short_lease_advice;
 
   if (spec().grows() && last_lease_length() < length) {
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
@@ -169,7 +172,7 @@ void KeyLease::try_to_start_renewal() noexcept {
 
 void KeyLease::restart_max_hold() noexcept {
   renewal_policy_.restart_renewal_limit();
-  // Renewal may have stopped at the previous limit.
+  // Background renewal may already have stopped, because the old renewal deadline was reached.
   if (renewal_policy_.needs_renewals()) try_to_start_renewal();
 }
 
@@ -190,44 +193,45 @@ void KeyLease::notify_released(Release outcome) const noexcept {
 
 void KeyLease::start_watchdog() {
   if (state() != State::held || is_inherited()) return;
-  if (watchdog_mode_.exchange(WatchdogMode::closely) == WatchdogMode::closely) return;
+  if (watchdog_mode_.exchange(WatchdogMode::at_loss_deadline) == WatchdogMode::at_loss_deadline)
+    return;
 
   try {
     Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
                                         Scheduler::Times::at(next_watchdog_check()));
   } catch (const std::exception&) {
-    watchdog_mode_.store(WatchdogMode::no);
+    watchdog_mode_.store(WatchdogMode::off);
     throw;
   }
 }
 
-void KeyLease::schedule_overrun_report() {
+void KeyLease::schedule_expiry_report() {
   constexpr std::chrono::seconds grace_period{10};
-  if (auto unwatched = WatchdogMode::no;
-      !watchdog_mode_.compare_exchange_strong(unwatched, WatchdogMode::for_overrun))
+  if (auto expected_mode = WatchdogMode::off;
+      !watchdog_mode_.compare_exchange_strong(expected_mode, WatchdogMode::after_expiry))
     return;
   Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
                                       Scheduler::Times::at(valid_until() + grace_period));
 }
 
 void KeyLease::stop_watchdog() noexcept {
-  if (is_inherited() || watchdog_mode_.exchange(WatchdogMode::no) == WatchdogMode::no) return;
+  if (is_inherited() || watchdog_mode_.exchange(WatchdogMode::off) == WatchdogMode::off) return;
   Scheduler::for_callbacks().cancel({shared_from_this(), &watchdog_});
 }
 
 void KeyLease::resume_watchdog() {
-  if (loss_.has_token()) (void)lost();
+  if (loss_signal_.was_token_requested()) (void)lost();
 }
 
-std::optional<Clock::time_point> KeyLease::watch() {
+std::optional<Clock::time_point> KeyLease::on_watchdog_check() {
   return state() == State::held ? std::optional(loss_deadline()) : std::nullopt;
 }
 
 std::optional<Scheduler::Times> KeyLease::Watchdog::run(milliseconds /*limit*/) {
   if (const auto now = Clock::now(); now >= lease_.loss_deadline()) lease_.mark_lost();
-  const auto next = lease_.watch();
+  const auto next_check = lease_.on_watchdog_check();
   lease_.announce_if_lost();
-  return next ? std::optional(Scheduler::Times::at(*next)) : std::nullopt;
+  return next_check ? std::optional(Scheduler::Times::at(*next_check)) : std::nullopt;
 }
 
 }  // namespace memcachedlock::detail

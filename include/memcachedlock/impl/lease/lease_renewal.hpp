@@ -22,38 +22,41 @@ enum class RenewalKind { lease, reservation };
 /// far. The caller sends the requests, so that many renewals can share a round trip.
 ///
 /// The caller must hold the entry's mutex while using this object. The object must not be moved
-/// between next() and evaluate(), because the request points to a record inside it.
+/// between next_request() and evaluate(), because the request points to a record inside it.
 class LeaseRenewal {
  public:
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
-      : held_(&entry), lease_(lease), is_reservation_(kind == RenewalKind::reservation) {}
+      : held_entry_(&entry),
+        lease_length_(lease),
+        is_reservation_(kind == RenewalKind::reservation) {}
 
-  [[nodiscard]] Server::Write next();
+  [[nodiscard]] Server::Write next_request();
   enum class Verdict {
-    /// Send next() again, for example because of a write conflict or because the item expires too
-    /// early.
-    again,
+    /// Send next_request() again, for example because of a write conflict or because the item
+    /// expires too early.
+    retry,
     /// memcached has stored the new lease.
     applied,
-    /// The server was restarted or flushed. Restore the lock with LockReclaim, and then send next()
-    /// again.
-    missing,
+    /// The server was restarted or flushed. Restore the lock with LockReclaim, and then send
+    /// next_request() again.
+    erased_by_restart,
     /// The lock has been lost.
     lost
   };
-  Verdict evaluate(Clock::time_point sent_at, const Snapshot& found);
+  Verdict evaluate(Clock::time_point sent_at, const Snapshot& snapshot);
 
   /// Starts the new lease after evaluate() has returned `applied`. Returns false if the response
   /// arrived too late to be of use.
-  bool begin(const RenewalPolicy& policy);
-  /// If the entry was written but its item expires before the new lease does, returns the time
-  /// until which the lease is valid anyway. Otherwise returns a default time point.
+  bool start_new_lease(const RenewalPolicy& policy);
+  /// memcached may have stored the renewal in an item whose TTL ends before the new lease does. In
+  /// that case, returns the time until which the item, and thus the lease, is certain to last.
+  /// Otherwise returns a default time point.
   [[nodiscard]] Clock::time_point partial_renewal_end() const noexcept {
     return partial_renewal_end_;
   }
 
-  [[nodiscard]] HeldEntry& entry() const noexcept { return *held_; }
-  [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_; }
+  [[nodiscard]] HeldEntry& entry() const noexcept { return *held_entry_; }
+  [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_length_; }
 
  private:
   /// How to write the renewal. `log_op` appends a log operation, which never conflicts with other
@@ -70,20 +73,20 @@ class LeaseRenewal {
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
   [[nodiscard]] Server::Write rewrite_request();
 
-  HeldEntry* held_;
-  std::chrono::milliseconds lease_;
+  HeldEntry* held_entry_;
+  std::chrono::milliseconds lease_length_;
   bool is_reservation_;
-  WriteMethod method_ = WriteMethod::any;
+  WriteMethod write_method_ = WriteMethod::any;
   int failed_rewrites_ = 0;
   // Whether the last request rewrote the record.
   bool is_rewrite_ = false;
   // Whether the last response showed that memcached had applied the renewal.
   bool was_write_visible_ = false;
   // The record that the last rewrite sent.
-  Record sent_;
+  Record sent_record_;
   // The value that the last request wrote to the entry's renewal counter (Entry::count), or 0 if
   // that request was only a read.
-  std::uint64_t written_count_ = 0;
+  std::uint64_t written_renewal_count_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
   std::optional<Clock::time_point> first_sent_at_;
   Clock::time_point partial_renewal_end_{};

@@ -1,7 +1,7 @@
 // Decides what a renewal writes and when the holder may rely on it (PROTOCOL.md, "Rules of
-// leases"). The caller alternates next(), which chooses a write, and evaluate(), which looks for it
-// in the response, until the write has been applied. Only then does begin() advance the holder's
-// local expiry time.
+// leases"). The caller alternates next_request(), which chooses a write, and evaluate(), which
+// looks for it in the response, until the write has been applied. Only then does start_new_lease()
+// advance the holder's local expiry time.
 #include "lease_renewal.hpp"
 
 #include <algorithm>
@@ -15,54 +15,57 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-/// Returns the next request. It rewrites the whole record if the holder is its only entry or the
-/// item's expiry is unknown, and otherwise appends a log operation. It tries a rewrite first, and
-/// appends only after a conflict, if the log needs compaction, if the item expires soon, or if an
-/// append would leave the entry unbounded (valid for longer than its stored lease duration).
-Server::Write LeaseRenewal::next() {
-  HeldEntry& held = *held_;
-  held.mutex.assert_held();
-  // Waiters restart their timer for this lease when they see the entry's renewal counter increase.
-  // An earlier write that got no response may already have increased it, so read the counter first.
-  // Otherwise that increase could be mistaken for the result of this renewal.
-  if (held.unacked_writes > 0 && !first_sent_at_) return {.key = &held.lock->key};
-  assert(held.record.includes(held.acquisition_id));
-  const Entry& entry = *held.record.find(held.acquisition_id);
+/// A renewal either rewrites the whole record with `cas` or appends a log operation to it. It must
+/// rewrite if the holder is the only entry or the item's expiry is unknown. It prefers to rewrite,
+/// and appends only after a conflict, if the log needs compaction, if the item expires soon, or if
+/// the lease would outlast the duration stored in the entry. In all other cases it appends.
+Server::Write LeaseRenewal::next_request() {
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  // A renewal recognizes its own write by an increase of the entry's renewal counter. An earlier
+  // write that got no response may also have increased the counter, so read its current value
+  // first. Otherwise we could count the new lease from now, while waiters count it from that
+  // earlier write.
+  if (held_entry.unacked_writes > 0 && !first_sent_at_) return {.key = &held_entry.lock->key};
+  assert(held_entry.record.includes(held_entry.acquisition_id));
+  const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
 
-  const bool wants_rewrite =
-      held.record.needs_compaction() || !entry.is_bounded() || exceeds_recorded_lease(entry) ||
-      held.record.expiry < held.lock.server().clock().end_of(max_lifetime(lease_) / 2);
+  const bool wants_rewrite = held_entry.record.needs_compaction() || !entry.is_bounded() ||
+                             exceeds_recorded_lease(entry) ||
+                             held_entry.record.expiry < held_entry.lock.server().clock().end_of(
+                                                            max_lifetime(lease_length_) / 2);
   // On a key with many holders, the record has almost certainly changed since our last read, so a
   // `cas` would fail.
-  const bool may_cas =
-      held.cas.sent_at != Clock::time_point::min() && !held.lock->stats.has_many_holders();
-  const bool needs_rewrite =
-      method_ == WriteMethod::record || held.is_alone() || held.record.expiry == 0;
-  is_rewrite_ = needs_rewrite || (method_ == WriteMethod::any && wants_rewrite && may_cas);
-  written_count_ = entry.count + 1;
-  ++held.unacked_writes;
+  const bool may_cas = held_entry.cas.sent_at != Clock::time_point::min() &&
+                       !held_entry.lock->stats.has_many_holders();
+  const bool needs_rewrite = write_method_ == WriteMethod::record || held_entry.is_alone() ||
+                             held_entry.record.expiry == 0;
+  is_rewrite_ = needs_rewrite || (write_method_ == WriteMethod::any && wants_rewrite && may_cas);
+  written_renewal_count_ = entry.count + 1;
+  ++held_entry.unacked_writes;
   return is_rewrite_ ? rewrite_request() : append_request(entry);
 }
 
 bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
-  return held_->lock->grows() && !is_reservation_ && lease_ > entry.lease;
+  return held_entry_->lock->grows() && !is_reservation_ && lease_length_ > entry.lease;
 }
 
 LeaseRenewal::WriteMethod LeaseRenewal::method_after_failure(const Entry& entry) {
-  // If an append was not sufficient, a second append would not be either.
-  if (method_ == WriteMethod::record || !is_rewrite_) return WriteMethod::record;
-  // The first rewrite fails whenever a waiter has joined since our last read, so try a second one
-  // if the lease duration is increasing. An append cannot raise the duration stored in the entry,
-  // so waiters could not use that duration to detect a crashed holder, and would have to wait for
-  // the entry's expiry time (PROTOCOL.md, "Rules of growing leases").
+  // If an append did not renew the lease, for example because the item expires too soon, a second
+  // append would not either, so rewrite the record.
+  if (write_method_ == WriteMethod::record || !is_rewrite_) return WriteMethod::record;
+  // After a failed rewrite we normally append. But only a rewrite can raise the lease duration
+  // stored in the entry, which lets waiters detect a crashed holder sooner than the entry's expiry
+  // time does. So if the duration is increasing, try a second rewrite, because the first one fails
+  // whenever a waiter has joined since our last read (PROTOCOL.md, "Rules of growing leases").
   return exceeds_recorded_lease(entry) && ++failed_rewrites_ < 2 ? WriteMethod::any
                                                                  : WriteMethod::log_op;
 }
 
 Server::Write LeaseRenewal::append_request(const Entry& entry) const {
   Server::Write request{
-      .key = &held_->lock->key, .command = Server::Command::append, .wait = lease_};
-  const bool has_bounded_flag = lease_ <= entry.lease;
+      .key = &held_entry_->lock->key, .command = Server::Command::append, .wait = lease_length_};
+  const bool has_bounded_flag = lease_length_ <= entry.lease;
   if (is_reservation_) {
     append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, end_filled_at_send,
                       has_bounded_flag);
@@ -71,106 +74,114 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
   append_renew_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
   // Store the fencing token in the entry, so that inspect() can show it.
   if (!entry.fence && entry.owner() == "-")
-    append_fence_op(request.log_ops, entry.acquisition_id, held_->fence);
+    append_fence_op(request.log_ops, entry.acquisition_id, held_entry_->fence);
   return request;
 }
 
 Server::Write LeaseRenewal::rewrite_request() {
-  HeldEntry& held = *held_;
-  held.mutex.assert_held();
-  Server::Write request{
-      .key = &held.lock->key, .command = Server::Command::cas, .record = &sent_, .cas = held.cas};
-  const milliseconds needed = is_reservation_ ? lease_ : min_lifetime(*held.lock, lease_);
-  request.lifetime = {held.acquisition_id, lease_, max_lifetime(needed)};
-  // Only the item of an exclusive lock without waiters gets the minimum lifetime. Other holders may
-  // join a shared lock at any time and rely on the item's expiry.
-  if (held.is_alone() && held.lock->capacity == exclusive) request.lifetime.item = needed;
-  request.lifetime.item = std::max(request.lifetime.item, unchanged_lifetime(held.record).item);
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  Server::Write request{.key = &held_entry.lock->key,
+                        .command = Server::Command::cas,
+                        .record = &sent_record_,
+                        .cas = held_entry.cas};
+  const milliseconds min_ttl =
+      is_reservation_ ? lease_length_ : min_lifetime(*held_entry.lock, lease_length_);
+  request.lifetime = {held_entry.acquisition_id, lease_length_, max_lifetime(min_ttl)};
+  // Only the item of an exclusive lock without waiters gets a TTL without a safety margin. Other
+  // holders may join a shared lock at any time and rely on the item's expiry.
+  if (held_entry.is_alone() && held_entry.lock->capacity == exclusive)
+    request.lifetime.item = min_ttl;
+  request.lifetime.item =
+      std::max(request.lifetime.item, unchanged_lifetime(held_entry.record).item);
 
-  sent_ = held.record;
-  Entry& next = *sent_.find(held.acquisition_id);
-  if (!is_reservation_) next.lease = std::max(next.lease, lease_);
-  next.has_bounded_flag = lease_ <= next.lease;
-  next.count = written_count_;
-  next.confirmed = true;
-  const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - held.since);
-  const milliseconds since = held.lock.server().clock().wall_clock_now() - held_for;
+  sent_record_ = held_entry.record;
+  Entry& new_entry = *sent_record_.find(held_entry.acquisition_id);
+  if (!is_reservation_) new_entry.lease = std::max(new_entry.lease, lease_length_);
+  new_entry.has_bounded_flag = lease_length_ <= new_entry.lease;
+  new_entry.count = written_renewal_count_;
+  new_entry.confirmed = true;
+  const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - held_entry.since);
+  const milliseconds acquired_at = held_entry.lock.server().clock().wall_clock_now() - held_for;
   // Clamp at zero, because the wall clock may be wrong by decades.
-  next.since = std::max(since, milliseconds(0));
-  next.reserved = is_reservation_;
-  next.fence = held.fence;
+  new_entry.since = std::max(acquired_at, milliseconds(0));
+  new_entry.reserved = is_reservation_;
+  new_entry.fence = held_entry.fence;
   return request;
 }
 
-LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& found) {
-  HeldEntry& held = *held_;
-  held.mutex.assert_held();
-  const bool has_written = written_count_ != 0;
-  assert(!has_written || held.unacked_writes > 0);
-  if (has_written && !found.was_resent) --held.unacked_writes;
+LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& snapshot) {
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  const bool has_written = written_renewal_count_ != 0;
+  assert(!has_written || held_entry.unacked_writes > 0);
+  if (has_written && !snapshot.was_resent) --held_entry.unacked_writes;
   if (!first_sent_at_) first_sent_at_ = sent_at;
 
-  auto record = parse_record(found.lock);
-  if (!record || !record->holds(held.acquisition_id))
-    return held.cache_generation.is_proven_by(found) ? Verdict::lost : Verdict::missing;
-  if (held.is_reclaiming.load()) return Verdict::missing;
+  auto record = parse_record(snapshot.lock);
+  if (!record || !record->holds(held_entry.acquisition_id))
+    return held_entry.cache_generation.is_proven_by(snapshot) ? Verdict::lost
+                                                              : Verdict::erased_by_restart;
+  if (held_entry.is_reclaiming.load()) return Verdict::erased_by_restart;
 
-  held.cache_generation = CacheGeneration::of(found);
-  const std::int64_t end = is_rewrite_ ? sent_.find(held.acquisition_id)->end : found.end;
-  held.cas = found.lock->cas;
-  held.record = *std::move(record);
-  held.lock->stats.note_record_size(held.record);
-  return has_written ? evaluate_write(end) : Verdict::again;
+  held_entry.cache_generation = CacheGeneration::of(snapshot);
+  const std::int64_t end =
+      is_rewrite_ ? sent_record_.find(held_entry.acquisition_id)->end : snapshot.end;
+  held_entry.cas = snapshot.lock->cas;
+  held_entry.record = *std::move(record);
+  held_entry.lock->stats.note_record_size(held_entry.record);
+  return has_written ? evaluate_write(end) : Verdict::retry;
 }
 
 /// A renewal takes effect only if the record that was read back shows it, and the memcached item
 /// lives at least as long as the new lease (PROTOCOL.md, "Rules of leases").
 LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
-  HeldEntry& held = *held_;
-  held.mutex.assert_held();
-  const Entry& entry = *held.record.find(held.acquisition_id);
-  const std::int64_t expiry = held.record.expiry;
-  const bool is_write_visible = entry.count >= written_count_ &&
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
+  const std::int64_t expiry = held_entry.record.expiry;
+  const bool is_write_visible = entry.count >= written_renewal_count_ &&
                                 entry.reserved == is_reservation_ && entry.end >= end &&
-                                entry.allows(lease_);
-  const bool item_lasts = held.record.outlasts(entry, is_rewrite_);
+                                entry.allows(lease_length_);
+  const bool item_lasts = held_entry.record.outlasts(entry, is_rewrite_);
   const bool is_write_newly_visible = is_write_visible && !was_write_visible_;
   was_write_visible_ = is_write_visible;
 
-  // The renewal counter may have been increased by an earlier, delayed write rather than by this
-  // one. Waiters that saw that write would expire the entry after its shorter stored duration. If
-  // that is possible, trust the renewal only once two consecutive responses show it (PROTOCOL.md,
-  // "Rules of watched leases").
-  const bool may_be_earlier_write = held.unacked_writes > 0 && entry.lease < lease_;
-  if (is_write_newly_visible && may_be_earlier_write) return Verdict::again;
+  // The entry's renewal counter may have been increased by an earlier, delayed write rather than by
+  // this renewal. Waiters would then remove the entry after the duration stored in it, which is
+  // shorter than the new lease. In that case, trust the renewal only once two consecutive responses
+  // show it (PROTOCOL.md, "Rules of watched leases").
+  const bool may_be_earlier_write = held_entry.unacked_writes > 0 && entry.lease < lease_length_;
+  if (is_write_newly_visible && may_be_earlier_write) return Verdict::retry;
   if (is_write_visible && item_lasts) return Verdict::applied;
 
-  method_ = method_after_failure(entry);
+  write_method_ = method_after_failure(entry);
   partial_renewal_end_ = {};
   if (is_write_visible && expiry != 0) {
-    const milliseconds item_ttl = held.lock.server().clock().time_left(expiry);
+    const milliseconds item_ttl = held_entry.lock.server().clock().time_left(expiry);
     partial_renewal_end_ = std::min<Clock::time_point>(
-        *first_sent_at_ + lease_,
+        *first_sent_at_ + lease_length_,
         Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
   }
-  return Verdict::again;
+  return Verdict::retry;
 }
 
-bool LeaseRenewal::begin(const RenewalPolicy& policy) {
-  held_->mutex.assert_held();
-  assert(first_sent_at_ && was_write_visible_ && held_->record.holds(held_->acquisition_id));
-  const auto end = *first_sent_at_ + lease_;
+bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
+  held_entry_->mutex.assert_held();
+  assert(first_sent_at_ && was_write_visible_ &&
+         held_entry_->record.holds(held_entry_->acquisition_id));
+  const auto end = *first_sent_at_ + lease_length_;
 
   // A response that arrives after the new lease has expired normally means that the lock is lost.
-  // However, it still proves that no other client has held the key. That is enough for a
-  // reservation, and for a provisional lease (one that no application code relies on), which is
-  // simply renewed again.
+  // However, it still proves that no other client has held the key. That proof is enough if no code
+  // was working under the lock, as with a reservation. It is also enough for with_zlock()'s short
+  // initial lease, which no application code relies on and which is simply renewed again.
   const bool is_late = Clock::now() >= std::max(end, policy.resumable_until());
   if (is_late && !is_reservation_) return false;
 
-  held_->until.store(end);
-  held_->confirmed = true;
-  if (!is_reservation_) held_->lease.store(lease_);
+  held_entry_->until.store(end);
+  held_entry_->confirmed = true;
+  if (!is_reservation_) held_entry_->lease.store(lease_length_);
   return true;
 }
 

@@ -32,8 +32,8 @@ class LeaseView {
   /// Throws InvalidKey if `key` is not covered by the lease, or has several fencing tokens.
   [[nodiscard]] virtual FencingToken token_of(std::string_view key) const = 0;
   [[nodiscard]] virtual std::map<std::string, FencingToken> fencing_tokens() const = 0;
-  /// Returns a token that is stopped when the lock is lost. From now on a background thread watches
-  /// the lease, so that a loss is reported in time.
+  /// Returns a token that is stopped when the lock is lost. Also starts a background task that
+  /// stops the token shortly before the lease expires.
   [[nodiscard]] virtual std::stop_token lost() = 0;
   /// Returns whether the calling thread is inside a stop callback of a token from lost().
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;
@@ -41,7 +41,8 @@ class LeaseView {
   [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
   /// Warns if the lease was lost, unless the application has already been told.
   virtual void warn_if_lost() noexcept = 0;
-  /// Lets the release ignore LockOptions::at_least.
+  /// Lets the release free the key immediately, even if the minimum lock time
+  /// (LockOptions::at_least) has not elapsed.
   virtual void waive_at_least() noexcept = 0;
 
  protected:

@@ -25,11 +25,11 @@ class LockReclaim {
   /// which shows whether the server has granted any lock since the restart or flush.
   static constexpr std::size_t max_batch_size = Server::max_locks_per_request - 1;
 
-  explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
+  explicit LockReclaim(HeldEntry& entry) : held_entry_(&entry) {}
 
   /// Restores up to `max_batch_size` locks at one server, usually in two round trips. Throws
   /// Unavailable, ServerError.
-  static void run(std::span<LockReclaim> reclaims, std::chrono::milliseconds limit);
+  static void run(std::span<LockReclaim> reclaims, std::chrono::milliseconds timeout);
 
   enum class Outcome {
     unknown,    ///< Every attempt conflicted with another writer, or run() threw.
@@ -39,19 +39,26 @@ class LockReclaim {
   [[nodiscard]] Outcome outcome() const noexcept { return outcome_; }
 
  private:
-  enum class Step { read, add, replace_record, join, extend_item_expiry, write_token };
+  enum class Step {
+    read,
+    create_record,
+    replace_record,
+    append_entry,
+    extend_item_expiry,
+    write_token
+  };
 
-  [[nodiscard]] Server::Write next();
-  void handle_response(const Snapshot& found, bool has_server_granted_lock);
-  void handle_own_entry(Record record, const Snapshot& found, bool has_server_granted_lock);
-  /// Chooses how to write the entry, given the state of the item in `found`.
-  void choose_write_step(const std::optional<Record>& record, const Snapshot& found);
+  [[nodiscard]] Server::Write next_request();
+  void handle_response(const Snapshot& snapshot, bool has_server_granted_lock);
+  void handle_own_entry(Record record, const Snapshot& snapshot, bool has_server_granted_lock);
+  /// Chooses how to write the entry, given the state of the item in `snapshot`.
+  void choose_write_step(const std::optional<Record>& record, const Snapshot& snapshot);
   void back_off_for_blocking_entry();
   void complete_reclaim();
   [[nodiscard]] Entry entry_to_write() const;
   [[nodiscard]] std::chrono::milliseconds time_left() const;
 
-  HeldEntry* own_;
+  HeldEntry* held_entry_;
   Step step_ = Step::read;
   // Identifies the server's most recent restart or flush, as of the last response.
   CacheGeneration cache_generation_;
@@ -59,7 +66,7 @@ class LockReclaim {
   // from being restored.
   std::chrono::milliseconds backoff_{0};
   Cas replaced_record_cas_;
-  Record sent_;
+  Record sent_record_;
   Outcome outcome_ = Outcome::unknown;
 };
 

@@ -19,11 +19,11 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// Returns the server's metadata if clients may already have used it to acquire locks. Returns null
-/// if it is missing or unconfirmed, or is only the placeholder that is written when the server's
-/// hostname points to a new address.
-const ServerMetadata* metadata_in_use(const Snapshot& found) {
-  const ServerMetadata* const metadata = metadata_in(found);
+/// Returns the server's metadata item if clients may already have acquired locks under it. Returns
+/// null if the item is missing, is still being set up (not `confirmed`), or is only the placeholder
+/// that is written when the server's hostname points to a new address.
+const ServerMetadata* metadata_in_use(const Snapshot& snapshot) {
+  const ServerMetadata* const metadata = metadata_in(snapshot);
   return metadata != nullptr && metadata->confirmed && !is_repointed_hostname_marker(*metadata)
              ? metadata
              : nullptr;
@@ -33,18 +33,18 @@ const ServerMetadata* metadata_in_use(const Snapshot& found) {
 /// acquired. A restored entry is recognized by a fencing token from before the restart or flush.
 /// Entries of majority locks are always accepted, because a new one does not count toward a quorum
 /// until all earlier leases have expired.
-bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
-  const ServerMetadata* const metadata = metadata_in_use(found);
+bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& snapshot) {
+  const ServerMetadata* const metadata = metadata_in_use(snapshot);
   return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& entry) {
            return entry.needs_majority() ||
                   (entry.fence && entry.fence.epoch != metadata->fencing_epoch);
          });
 }
 
-/// Returns whether all entries in the record were granted before `own` and conflict with it. `own`
-/// could only be granted because those locks had been broken, so their holders have restored them
-/// without knowing that. This does not apply to holders of the same semaphore, because they can
-/// hold it together with `own`.
+/// Returns whether every entry in the record belongs to an older lock that conflicts with ours
+/// (`own`). We could only have been granted the lock if those older locks had been broken
+/// (force-released), so their holders must have restored them without knowing that. Holders of the
+/// same semaphore do not count as conflicting, because they can hold it together with us.
 bool are_from_broken_locks(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& entry) {
@@ -55,10 +55,10 @@ bool are_from_broken_locks(const Record& record, const HeldEntry& own) {
 
 }  // namespace
 
-void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
+void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds timeout) {
   assert(!reclaims.empty() && reclaims.size() <= max_batch_size);
-  const RoutedLock& first = reclaims.front().own_->lock;
-  const Key marker = granted_marker_key(first->cluster->options().prefix);
+  const RoutedLock& first_lock = reclaims.front().held_entry_->lock;
+  const Key granted_marker = granted_marker_key(first_lock->cluster->options().prefix);
   constexpr int max_rounds = 12;
   for (int round = 0; round < max_rounds; ++round) {
     std::vector<LockReclaim*> pending;
@@ -66,27 +66,28 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
     for (LockReclaim& reclaim : reclaims) {
       if (reclaim.outcome_ != Outcome::unknown) continue;
       pending.push_back(&reclaim);
-      requests.push_back(reclaim.next());
+      requests.push_back(reclaim.next_request());
     }
     if (pending.empty()) return;
     std::this_thread::sleep_for(std::ranges::min(pending, {}, &LockReclaim::backoff_)->backoff_);
-    // Read the `^granted` item after writing the entries. A new client creates that item before it
-    // holds any lock, so if the item is absent, no lock was granted before our writes.
-    requests.push_back({.key = &marker});
-    const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
-    const bool has_server_granted_lock = has_granted(found.back());
+    // After writing our entries, read the `^granted` item, which the first client to acquire a lock
+    // after a restart or flush creates. If it is absent, no new lock was granted before our writes.
+    requests.push_back({.key = &granted_marker});
+    const std::vector<Snapshot> snapshots =
+        first_lock.server().write_and_read_all(requests, timeout);
+    const bool has_server_granted_lock = has_granted(snapshots.back());
     for (std::size_t index = 0; index < pending.size(); ++index)
-      pending[index]->handle_response(found[index], has_server_granted_lock);
+      pending[index]->handle_response(snapshots[index], has_server_granted_lock);
   }
 }
 
 milliseconds LockReclaim::time_left() const {
-  return std::max(std::chrono::ceil<milliseconds>(own_->until.load() - Clock::now()),
+  return std::max(std::chrono::ceil<milliseconds>(held_entry_->until.load() - Clock::now()),
                   milliseconds(0));
 }
 
 Entry LockReclaim::entry_to_write() const {
-  HeldEntry& own = *own_;
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
@@ -97,40 +98,40 @@ Entry LockReclaim::entry_to_write() const {
   entry.count += 1 + 2 * own.unacked_writes;
   entry.confirmed = true;
   // If the lock has a named owner, write the fencing token only after the lock has been restored.
-  // Otherwise another process with the same owner name could adopt the token from an entry that
-  // turns out to have been written too late.
+  // Otherwise another process with the same owner name could copy and use the token from an entry
+  // that turns out to have been written too late.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
   return entry;
 }
 
-Server::Write LockReclaim::next() {
-  HeldEntry& own = *own_;
+Server::Write LockReclaim::next_request() {
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   Server::Write write{.key = &own.lock->key, .incarnation = cache_generation_.incarnation};
   const milliseconds remaining = time_left();
   switch (step_) {
-    case Step::add:
+    case Step::create_record:
     case Step::replace_record:
-      sent_ = Record();
-      sent_.entries = {entry_to_write()};
-      write.command = step_ == Step::add ? Server::Command::add : Server::Command::cas;
+      sent_record_ = Record();
+      sent_record_.entries = {entry_to_write()};
+      write.command = step_ == Step::create_record ? Server::Command::add : Server::Command::cas;
       write.cas = replaced_record_cas_;
-      write.record = &sent_;
+      write.record = &sent_record_;
       write.lifetime = {own.acquisition_id, remaining,
                         own.lock->capacity == exclusive ? remaining : max_lifetime(remaining)};
       own.is_reclaiming.store(true);
       own.was_rewritten_after_restart = true;
       break;
-    case Step::join:
+    case Step::append_entry:
       write.command = Server::Command::append;
       append_compacted_entry(write.log_ops, entry_to_write());
       own.is_reclaiming.store(true);
       own.was_rewritten_after_restart = true;
       break;
     case Step::extend_item_expiry:
-      sent_ = own.record;
+      sent_record_ = own.record;
       write.command = Server::Command::cas;
-      write.record = &sent_;
+      write.record = &sent_record_;
       write.lifetime.item = max_lifetime(remaining);
       write.cas = own.cas;
       break;
@@ -144,36 +145,37 @@ Server::Write LockReclaim::next() {
   return write;
 }
 
-void LockReclaim::handle_response(const Snapshot& found, bool has_server_granted_lock) {
-  HeldEntry& own = *own_;
+void LockReclaim::handle_response(const Snapshot& snapshot, bool has_server_granted_lock) {
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   // If the item matches what we wrote, the response omits its value, so use our own copy.
-  auto record = found.matches_sent_value ? std::optional(sent_) : parse_record(found.lock);
-  cache_generation_ = CacheGeneration::of(found);
+  auto record =
+      snapshot.matches_sent_value ? std::optional(sent_record_) : parse_record(snapshot.lock);
+  cache_generation_ = CacheGeneration::of(snapshot);
   if (record && record->includes(own.acquisition_id))
-    return handle_own_entry(*std::move(record), found, has_server_granted_lock);
+    return handle_own_entry(*std::move(record), snapshot, has_server_granted_lock);
 
-  // The entry is missing. If the server was not restarted or flushed, an operator has broken the
-  // lock. If the server has granted any lock since the restart or flush, or the lease has expired,
-  // the key may have had another holder. In each case the lock is lost (PROTOCOL.md, "Rules of
-  // restarts").
+  // The entry is missing. If the server was not restarted or flushed, an operator has
+  // force-released the lock. If the server has granted any lock since the restart or flush, or the
+  // lease has expired, the key may have had another holder. In each case the lock is lost
+  // (PROTOCOL.md, "Rules of restarts").
   const bool is_reclaim_forbidden =
-      !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
+      !own.may_reclaim.load() || own.cache_generation.is_proven_by(snapshot);
   if (is_reclaim_forbidden || has_server_granted_lock || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
   }
-  choose_write_step(record, found);
+  choose_write_step(record, snapshot);
 }
 
-void LockReclaim::choose_write_step(const std::optional<Record>& record, const Snapshot& found) {
-  if (!found.lock) {
-    step_ = Step::add;
+void LockReclaim::choose_write_step(const std::optional<Record>& record, const Snapshot& snapshot) {
+  if (!snapshot.lock) {
+    step_ = Step::create_record;
     return;
   }
   if (!record) return back_off_for_blocking_entry();
 
-  HeldEntry& own = *own_;
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_held_by_same_owner =
@@ -184,21 +186,22 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
     step_ = Step::read;
     return;
   }
-  if (!are_entries_reclaimed(*record, record->entries.data() + record->entries.size(), found))
+  if (!are_entries_reclaimed(*record, record->entries.data() + record->entries.size(), snapshot))
     return back_off_for_blocking_entry();
 
-  // All other entries were also restored by earlier holders. Join them if the lock has room for
-  // another holder. Otherwise replace them, but only if their locks had been broken before the
-  // restart.
+  // All other entries were also restored by earlier holders. Add our entry if the lock has room for
+  // another holder. Otherwise overwrite their entries, but only if their locks had been
+  // force-released before the restart.
   const bool has_room = is_held_by_same_owner || record->has_room_for(entry.capacity);
-  step_ = has_room ? Step::join : Step::replace_record;
-  replaced_record_cas_ = found.lock->cas;
+  step_ = has_room ? Step::append_entry : Step::replace_record;
+  replaced_record_cas_ = snapshot.lock->cas;
   if (!has_room && !are_from_broken_locks(*record, own)) back_off_for_blocking_entry();
 }
 
-/// Backs off and reads the record again, because the blocking entry is probably temporary: an
-/// acquire learns of a flush only after writing its entry, and then removes it at once. The lock is
-/// lost if the entry stays for about 60 ms.
+/// Called when another client's entry prevents the lock from being restored. Backs off and reads
+/// the record again, because that entry is probably temporary: an acquire learns of a flush only
+/// after writing its entry, and then removes it at once. The lock is lost if the entry stays for
+/// about 60 ms.
 void LockReclaim::back_off_for_blocking_entry() {
   constexpr milliseconds max_backoff{32};
   step_ = Step::read;
@@ -206,12 +209,12 @@ void LockReclaim::back_off_for_blocking_entry() {
   if (backoff_ > max_backoff) outcome_ = Outcome::lost;
 }
 
-void LockReclaim::handle_own_entry(Record record, const Snapshot& found,
+void LockReclaim::handle_own_entry(Record record, const Snapshot& snapshot,
                                    bool has_server_granted_lock) {
-  HeldEntry& own = *own_;
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   own.record = std::move(record);
-  own.cas = found.lock->cas;
+  own.cas = snapshot.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_reclaiming.load()) {
     // No restore is in progress: either the server never lost the entry, or the last step of the
@@ -223,7 +226,7 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& found,
     // or flush, or our lease has expired, after which new clients no longer wait for it.
     outcome_ = Outcome::lost;
   } else if (!own.record.holds(own.acquisition_id) ||
-             !are_entries_reclaimed(own.record, entry, found)) {
+             !are_entries_reclaimed(own.record, entry, snapshot)) {
     back_off_for_blocking_entry();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
     step_ = Step::extend_item_expiry;
@@ -236,7 +239,7 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& found,
 }
 
 void LockReclaim::complete_reclaim() {
-  HeldEntry& own = *own_;
+  HeldEntry& own = *held_entry_;
   own.mutex.assert_held();
   assert(own.is_reclaiming.load() && own.record.holds(own.acquisition_id));
   if (!own.lock.server().incarnations()->may_run_elsewhere(own.previous_incarnation))
@@ -256,19 +259,19 @@ Release release_after_reclaim(HeldEntry& own) {
     if (outcome != Release::lost || !own.may_reclaim.load()) return outcome;
   }
 
-  LockReclaim entry(own);
+  LockReclaim reclaim(own);
   try {
-    LockReclaim::run({&entry, 1}, Server::no_limit);
+    LockReclaim::run({&reclaim, 1}, Server::no_limit);
   } catch (const Error&) {
     if (own.is_reclaiming.load()) throw;
   }
 
-  if (entry.outcome() == LockReclaim::Outcome::reclaimed) return own.release();
+  if (reclaim.outcome() == LockReclaim::Outcome::reclaimed) return own.release();
   // No entry was written to the server, so there is nothing to remove.
   if (!own.is_reclaiming.load()) return Release::lost;
 
   // The entry was written again after a restart or flush, but the lock could not be restored.
-  if (entry.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
+  if (reclaim.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
   (void)own.release();
   return Release::lost;
 }

@@ -16,22 +16,22 @@ namespace memcachedlock::detail {
 /// Thread safe.
 class LossSignal {
  public:
-  /// Returns a token that fire() stops. If `is_lost` is true on the first call, the token is
-  /// already stopped.
+  /// Returns a token that is stopped when fire() reports the loss. If `is_lost` is true on the
+  /// first call, the token is already stopped.
   [[nodiscard]] std::stop_token token(bool is_lost);
-  [[nodiscard]] bool has_token() const;
+  [[nodiscard]] bool was_token_requested() const;
   [[nodiscard]] bool has_fired() const;
   /// Makes fire() stop `source` too. Stops it at once if the loss was already reported.
   void add(const std::stop_source& source);
-  /// Reports the loss. No mutex is held while the callbacks run. Returns false if the loss was
-  /// already reported.
+  /// Reports the loss by requesting a stop on every token and source. No mutex is held while their
+  /// stop callbacks run. Returns false if the loss was already reported.
   bool fire();
   /// Returns whether the calling thread is inside a callback invoked by fire().
-  [[nodiscard]] bool is_reporting() const noexcept;
+  [[nodiscard]] bool is_in_stop_callback() const noexcept;
 
  private:
   mutable Mutex mutex_;
-  std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
+  std::optional<ProcessStopSource> stop_source_ MCL_GUARDED_BY(mutex_);
   std::vector<std::stop_source> extra_sources_ MCL_GUARDED_BY(mutex_);
   bool has_fired_ MCL_GUARDED_BY(mutex_) = false;
 };

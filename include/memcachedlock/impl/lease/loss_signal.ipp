@@ -14,16 +14,16 @@ thread_local const LossSignal* firing_signal = nullptr;
 
 std::stop_token LossSignal::token(bool is_lost) {
   const MutexLock lock(mutex_);
-  if (!stop_) {
-    stop_.emplace();
-    if (has_fired_ || is_lost) std::stop_source(stop_->source()).request_stop();
+  if (!stop_source_) {
+    stop_source_.emplace();
+    if (has_fired_ || is_lost) std::stop_source(stop_source_->source()).request_stop();
   }
-  return stop_->source().get_token();
+  return stop_source_->source().get_token();
 }
 
-bool LossSignal::has_token() const {
+bool LossSignal::was_token_requested() const {
   const MutexLock lock(mutex_);
-  return stop_.has_value();
+  return stop_source_.has_value();
 }
 
 bool LossSignal::has_fired() const {
@@ -34,7 +34,7 @@ bool LossSignal::has_fired() const {
 void LossSignal::add(const std::stop_source& source) {
   {
     const MutexLock lock(mutex_);
-    if (!has_fired_ && !(stop_ && stop_->source().stop_requested())) {
+    if (!has_fired_ && !(stop_source_ && stop_source_->source().stop_requested())) {
       extra_sources_.push_back(source);
       return;
     }
@@ -44,23 +44,25 @@ void LossSignal::add(const std::stop_source& source) {
 
 /// Works even when memory is exhausted, because a loss must always be reported.
 bool LossSignal::fire() {
-  std::optional<std::stop_source> stop;
+  std::optional<std::stop_source> token_source;
   std::vector<std::stop_source> extra_sources;
   {
     const MutexLock lock(mutex_);
     if (std::exchange(has_fired_, true)) return false;
-    if (stop_) stop = stop_->source();
+    if (stop_source_) token_source = stop_source_->source();
     extra_sources.swap(extra_sources_);
   }
-  invoke_callback([this, stop = std::move(stop), extra_sources = std::move(extra_sources)] {
-    const LossSignal* const outer_signal = std::exchange(firing_signal, this);
-    if (stop) std::stop_source(*stop).request_stop();
-    for (const std::stop_source& source : extra_sources) std::stop_source(source).request_stop();
-    firing_signal = outer_signal;
-  });
+  invoke_callback(
+      [this, token_source = std::move(token_source), extra_sources = std::move(extra_sources)] {
+        const LossSignal* const outer_signal = std::exchange(firing_signal, this);
+        if (token_source) std::stop_source(*token_source).request_stop();
+        for (const std::stop_source& source : extra_sources)
+          std::stop_source(source).request_stop();
+        firing_signal = outer_signal;
+      });
   return true;
 }
 
-bool LossSignal::is_reporting() const noexcept { return firing_signal == this; }
+bool LossSignal::is_in_stop_callback() const noexcept { return firing_signal == this; }
 
 }  // namespace memcachedlock::detail

@@ -38,8 +38,8 @@ Release ReleaseOperation::finish() noexcept {
                             std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
                                                    lease.spec().quorum_size());
     for (const ReleaseCall& call : replicas) {
-      // If a majority of servers has handled the release, they keep the key locked for the minimum
-      // lock time (`at_least`), so there is no need to retry at an unresponsive server.
+      // Once a majority of the servers has confirmed the release, that majority keeps the key
+      // locked for the minimum lock time (`at_least`). An unresponsive server need not do so too.
       if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
     }
     // If an observer callback called fork() during the release, the child process must not modify
@@ -66,8 +66,8 @@ Release release(KeyLeases leases, ReleaseOptions options) noexcept {
   } catch (const std::bad_alloc&) {
     assert(leases.size() > 1);
     const auto half = leases.size() / 2;
-    const Release first = release(leases.first(half), options);
-    return worst(first, release(leases.subspan(half), options));
+    const Release first_half_outcome = release(leases.first(half), options);
+    return worst(first_half_outcome, release(leases.subspan(half), options));
   }
 }
 

@@ -1,9 +1,9 @@
 // Schedules background renewals, which also make the short first lease of with_zlock() grow.
 //
-// After a third of the lease has elapsed, the server's renewal thread calls run_batch(). begin()
-// locks each entry that is due and gets the new duration from RenewalPolicy::next_length().
-// renew_in_shared_round_trips() sends the requests. end() schedules the next renewal and unlocks
-// the entry, and report() notifies the observer.
+// After a third of the lease has elapsed, the server's renewal thread calls run_batch().
+// begin_renewal_if_due() locks each entry that is due and gets the new duration from
+// RenewalPolicy::next_length(). renew_in_shared_round_trips() sends the requests. finish_renewal()
+// schedules the next renewal and unlocks the entry, and report_renewal() notifies the observer.
 #include "renewed_entry.hpp"
 
 #include <fmt/format.h>
@@ -31,59 +31,61 @@ using std::chrono::milliseconds;
 // request.
 constexpr milliseconds grant_confirmation_delay{50};
 
-/// Compacts at most one record's log, because other renewals are blocked in the meantime.
+/// Rewrites the first record in the responses that has accumulated too many obsolete log
+/// operations. Handles only one record, because other renewals are blocked in the meantime.
 void compact_one_log(Server& server, std::span<const Server::Write> requests,
-                     std::span<const Snapshot> found, milliseconds limit) {
-  for (std::size_t index = 0; index < found.size(); ++index) {
-    if (should_compact(found[index].lock))
-      return (void)compact_log(server, *requests[index].key, *found[index].lock, limit);
+                     std::span<const Snapshot> snapshots, milliseconds timeout) {
+  for (std::size_t index = 0; index < snapshots.size(); ++index) {
+    if (should_compact(snapshots[index].lock))
+      return (void)compact_log(server, *requests[index].key, *snapshots[index].lock, timeout);
   }
 }
 
 /// Restores the locks that the server lost in a restart or flush.
-void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
+void restore_erased_locks(const std::vector<Renewal*>& erased_renewals, milliseconds timeout) {
   std::vector<LockReclaim> reclaims;
-  reclaims.reserve(missing.size());
-  for (Renewal* renewal : missing) reclaims.emplace_back(renewal->entry->own);
-  missing.front()->entry->watched.check_now();
+  reclaims.reserve(erased_renewals.size());
+  for (Renewal* renewal : erased_renewals) reclaims.emplace_back(renewal->entry->held_entry);
+  erased_renewals.front()->entry->restart_watch.probe_server_now();
   for_each_chunk(reclaims, LockReclaim::max_batch_size,
-                 [&](auto part) { LockReclaim::run(part, limit); });
-  for (std::size_t index = 0; index < missing.size(); ++index) {
+                 [&](auto chunk) { LockReclaim::run(chunk, timeout); });
+  for (std::size_t index = 0; index < erased_renewals.size(); ++index) {
     if (reclaims[index].outcome() == LockReclaim::Outcome::lost)
-      missing[index]->outcome = RenewalOutcome::lost;
+      erased_renewals[index]->outcome = RenewalOutcome::lost;
   }
 }
 
 }  // namespace
 
 std::string Renewal::conflict_message() const {
-  const RoutedLock& lock = entry->own.lock;
+  const RoutedLock& lock = entry->held_entry.lock;
   constexpr const char* text =
       "the lease on \"{}\" was not renewed: other clients keep modifying the lock at {}, or its "
       "record is full; reduce the number of waiters";
   return fmt::format(text, lock->key.text(), lock.server().name());
 }
 
-void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds limit, int rounds) {
-  for (int tries = 0; tries < rounds && !pending.empty(); ++tries) {
+void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds timeout,
+                                 int max_round_trips) {
+  for (int tries = 0; tries < max_round_trips && !pending.empty(); ++tries) {
     const auto sent_at = Clock::now();
     std::vector<Server::Write> requests;
     requests.reserve(pending.size());
-    for (Renewal* renewal : pending) requests.push_back(renewal->requests.next());
-    Server& server = pending.front()->entry->own.lock.server();
-    std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
-    parse_hot_key_logs(requests, found);
+    for (Renewal* renewal : pending) requests.push_back(renewal->requests.next_request());
+    Server& server = pending.front()->entry->held_entry.lock.server();
+    std::vector<Snapshot> snapshots = server.write_and_read_all(requests, timeout);
+    parse_hot_key_logs(requests, snapshots);
 
-    std::vector<Renewal*> missing;
+    std::vector<Renewal*> erased_renewals;
     for (std::size_t index = 0; index < pending.size(); ++index) {
       Renewal& renewal = *pending[index];
-      const auto verdict = renewal.requests.evaluate(sent_at, found[index]);
+      const auto verdict = renewal.requests.evaluate(sent_at, snapshots[index]);
       if (verdict == LeaseRenewal::Verdict::lost) {
         renewal.outcome = RenewalOutcome::lost;
         continue;
       }
-      if (verdict == LeaseRenewal::Verdict::missing) {
-        missing.push_back(&renewal);
+      if (verdict == LeaseRenewal::Verdict::erased_by_restart) {
+        erased_renewals.push_back(&renewal);
         continue;
       }
 
@@ -92,19 +94,19 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds lim
       const bool is_partial = renewal.requests.partial_renewal_end() != Clock::time_point{};
       const bool is_held_at_required_servers =
           (is_write_visible || is_partial) &&
-          renewal.entry->siblings().reconcile_placement(renewal, found[index].metadata);
+          renewal.entry->lease_entries().reconcile_placement(renewal, snapshots[index].metadata);
       renewal.partial_renewal_end = is_held_at_required_servers
                                         ? renewal.requests.partial_renewal_end()
                                         : Clock::time_point{};
       if (!is_write_visible) continue;
-      renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::misplaced
-                        : renewal.requests.begin(renewal.entry->renewal_policy())
+      renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::server_check_failed
+                        : renewal.requests.start_new_lease(renewal.entry->renewal_policy())
                             ? RenewalOutcome::done
                             : RenewalOutcome::lost;
     }
 
-    if (!missing.empty()) reclaim(missing, limit);
-    compact_one_log(server, requests, found, limit / 2);
+    if (!erased_renewals.empty()) restore_erased_locks(erased_renewals, timeout);
+    compact_one_log(server, requests, snapshots, timeout / 2);
     std::erase_if(pending, [](const Renewal* renewal) { return renewal->outcome.has_value(); });
   }
 }
@@ -116,82 +118,86 @@ struct RenewedEntry::BackgroundRenewal {
   // Whether to report an `extended` event to the observer. False for a renewal that only
   // acknowledges a grant or lengthens a short initial lease.
   bool should_report_extended = false;
-  // The server responded, but none of the writes succeeded.
+  // For a failed renewal, tells the two causes apart: true if the server responded but did not
+  // apply the write, and false if the request itself failed.
   bool did_server_respond = false;
   // Whether to report `error` to the observer.
-  bool should_report = true;
+  bool should_report_error = true;
   // The reason why the lease was not renewed.
   std::string error = {};
-  std::optional<Scheduler::Times> again = {};
+  std::optional<Scheduler::Times> next_run = {};
 };
 
 void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
   // A link is set only once, because other threads traverse the list without a mutex.
   assert(next && !next_);
   next_ = std::move(next);
-  published_next_.store(next_.get());
+  next_for_readers_.store(next_.get());
 }
 
 void RenewedEntry::start() {
-  // Check before locking, because a renewal holds the mutex for as long as its server hangs.
-  if (renewing_.load()) return;
+  // Check the flag before locking the entry's mutex, which a renewal in progress holds until the
+  // server responds or the request times out.
+  if (is_renewing_.load()) return;
   Scheduler::Times times{};
   {
-    const MutexLock lock(own.mutex);
-    if (renewing_.exchange(true)) return;
+    const MutexLock lock(held_entry.mutex);
+    if (is_renewing_.exchange(true)) return;
     const auto now = Clock::now();
-    auto renewal_delay = (own.until.load() - now) / 3;
-    if (!own.confirmed)
+    auto renewal_delay = (held_entry.until.load() - now) / 3;
+    if (!held_entry.confirmed)
       renewal_delay = std::min<Clock::duration>(renewal_delay, grant_confirmation_delay);
     next_renewal_ = now + renewal_delay;
     times = next_renewal_window();
   }
   was_scheduled_.store(true);
-  own.lock.server().renewal_scheduler().schedule(task(), times);
+  held_entry.lock.server().renewal_scheduler().schedule(task(), times);
 }
 
 void RenewedEntry::stop() noexcept {
-  renewing_.store(false);
+  is_renewing_.store(false);
   if (lease_.is_inherited()) return;
-  if (was_scheduled_.load()) own.lock.server().renewal_scheduler().cancel(task());
+  if (was_scheduled_.load()) held_entry.lock.server().renewal_scheduler().cancel(task());
 }
 
-/// Checks the renewal limit again after clearing `renewing_`, to close a race. Another thread may
-/// have just postponed the limit and called start(), which does nothing while `renewing_` is set.
-/// Without the second check, renewal would stop although it should continue.
+/// Checks the renewal deadline (RenewalPolicy::limit()) again after clearing `is_renewing_`, to
+/// close a race. Another thread may have just postponed the deadline and called start(), which does
+/// nothing while `is_renewing_` is set. Without the second check, renewal would stop although it
+/// should continue.
 bool RenewedEntry::stop_renewing_if_at_limit() {
   const auto is_renewable = [this] {
-    return renewal_policy().needs_renewals() && own.until.load() < renewal_policy().limit();
+    return renewal_policy().needs_renewals() && held_entry.until.load() < renewal_policy().limit();
   };
   if (is_renewable()) return false;
-  if (!renewing_.exchange(false) || !is_renewable()) return true;
-  renewing_.store(true);
+  if (!is_renewing_.exchange(false) || !is_renewable()) return true;
+  is_renewing_.store(true);
   return false;
 }
 
 Scheduler::Times RenewedEntry::next_renewal_window() const {
-  const auto latest = lease_.loss_deadline();
-  return {std::min(next_renewal_, latest), latest};
+  const auto deadline = lease_.loss_deadline();
+  return {std::min(next_renewal_, deadline), deadline};
 }
 
-/// Returns the fraction of a batch that this entry takes up. A batch holds the mutexes of all its
-/// entries, which prevents RestartWatch from restoring them in parallel after a restart, so batches
-/// of restorable entries are kept small. The same limit applies under ThreadSanitizer, which aborts
-/// if a thread holds 64 mutexes.
+/// Returns the fraction of a batch that this entry takes up. While a batch is being renewed, all
+/// its entries are locked, so RestartWatch cannot restore them after a server restart. Entries that
+/// may need restoring therefore use small batches. So do all entries under ThreadSanitizer, which
+/// aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
-  const bool needs_small_batch = own.may_reclaim.load() || has_thread_sanitizer();
+  const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();
   return needs_small_batch ? 1.0 / Server::max_locks_per_request
-                           : Server::request_size_fraction(own.lock->key);
+                           : Server::request_size_fraction(held_entry.lock->key);
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
 /// overload, running such renewals first would make all the others late as well.
 bool RenewedEntry::can_wait() const noexcept {
-  return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.loss_deadline();
+  return Clock::now() + 2 * held_entry.lock.server().round_trips().typical() >=
+         lease_.loss_deadline();
 }
 
-void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
-                             std::span<std::optional<Scheduler::Times>> again) {
+void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
+                             std::span<std::optional<Scheduler::Times>> next_run) {
   const EventBuffer buffer;
   // Allocate before locking any entry, so that std::bad_alloc cannot leave a mutex locked.
   std::vector<BackgroundRenewal> renewals;
@@ -200,12 +206,13 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   pending.reserve(batch.size());
   const auto started = Clock::now();
   for (std::size_t index = 0; index < batch.size(); ++index) {
-    again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
+    next_run[index] =
+        static_cast<RenewedEntry&>(*batch[index]).begin_renewal_if_due(started, index, renewals);
   }
 
-  // A response is useless to a lease once its loss deadline or its new duration has passed. Use the
-  // longest such time in the batch as the timeout, so that one nearly expired lease does not abort
-  // the request for all the others.
+  // A response helps a lease only if it arrives before the lease is declared lost, and before the
+  // renewed lease would itself expire. Use the longest such time in the batch as the request
+  // timeout, so that one nearly expired lease does not abort the request for all the others.
   milliseconds useful_timeout{0};
   for (BackgroundRenewal& attempt : renewals) {
     const auto until_deadline =
@@ -217,17 +224,19 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
 
   // Allow at least four round trips, because a request that times out renews nothing and forces the
   // next one to reconnect.
-  const auto shortest = std::chrono::ceil<milliseconds>(4 * own.lock.server().round_trips().last());
+  const auto min_timeout =
+      std::chrono::ceil<milliseconds>(4 * held_entry.lock.server().round_trips().last());
 
   std::string failure;
   try {
     // Retry only a few times, because other renewals are blocked in the meantime.
-    constexpr int rounds = 4;
-    if (!pending.empty()) own.lock.server().prefer_open_connection();
+    constexpr int max_round_trips = 4;
+    if (!pending.empty()) held_entry.lock.server().prefer_open_connection();
     renew_in_shared_round_trips(std::move(pending),
-                                std::max(std::min(limit, useful_timeout), shortest), rounds);
+                                std::max(std::min(timeout, useful_timeout), min_timeout),
+                                max_round_trips);
   } catch (const std::exception& error) {
-    // Catch std::bad_alloc too, because end() must still unlock the entries.
+    // Catch std::bad_alloc too, because finish_renewal() must still unlock the entries.
     failure = text_or_oom([&] { return error.what(); });
   }
   for (BackgroundRenewal& attempt : renewals) {
@@ -236,66 +245,69 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
       attempt.error = text_or_oom(
           [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });
     }
-    attempt.renewal.entry->end(attempt, started);
+    attempt.renewal.entry->finish_renewal(attempt, started);
   }
   // Events are reported when all entries are unlocked, because an observer may release one of them.
   for (const BackgroundRenewal& attempt : renewals)
-    again[attempt.index] = attempt.renewal.entry->report(attempt);
+    next_run[attempt.index] = attempt.renewal.entry->report_renewal(attempt);
 }
 
-std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::size_t index,
-                                                    std::vector<BackgroundRenewal>& renewals) {
-  if (lease_.is_inherited() || !own.is_needed.load()) return std::nullopt;
+std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
+    Clock::time_point now, std::size_t index, std::vector<BackgroundRenewal>& renewals) {
+  if (lease_.is_inherited() || !held_entry.is_needed.load()) return std::nullopt;
   if (now >= lease_.loss_deadline()) {
-    // Stop renewing. The watchdog declares the lease lost unless it is extended first.
-    renewing_.store(false);
-    // Check again, because extend() may have moved the deadline before `renewing_` was cleared.
-    if (now >= lease_.loss_deadline() || renewing_.exchange(true)) return std::nullopt;
+    // It is too late to renew. The watchdog task will declare the lease lost, unless the
+    // application extends it first.
+    is_renewing_.store(false);
+    // Check again, because extend() may have moved the deadline before `is_renewing_` was cleared.
+    if (now >= lease_.loss_deadline() || is_renewing_.exchange(true)) return std::nullopt;
   }
 
   // This thread already holds other entries' mutexes in arbitrary order, so blocking could
   // deadlock.
-  if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
-  // An extension may already have renewed the lease up to its limit.
-  if (own.confirmed) (void)stop_renewing_if_at_limit();
-  const auto limit = renewal_policy().limit();
+  if (!held_entry.mutex.try_lock())
+    return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
+  // An explicit extension may already have renewed the lease as far as the policy allows.
+  if (held_entry.confirmed) (void)stop_renewing_if_at_limit();
+  const auto renewal_deadline = renewal_policy().limit();
   const bool needs_renewals = renewal_policy().needs_renewals();
 
-  std::optional<Scheduler::Times> again;
-  if (lease_.state() == KeyLease::State::held && renewing_.load()) {
-    const auto pause_end = own.lock.server().health().paused_until();
+  std::optional<Scheduler::Times> next_run;
+  if (lease_.state() == KeyLease::State::held && is_renewing_.load()) {
+    const auto pause_end = held_entry.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= pause_end) {
       // Do not renew past the renewal limit (such as the end of `max_hold`), or a hung holder would
       // keep the key for longer than allowed.
       auto lease = lease_.next_lease_length();
-      if (needs_renewals) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
+      if (needs_renewals)
+        lease = std::min(lease, std::chrono::ceil<milliseconds>(renewal_deadline - now));
       renewals.push_back(
-          {.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
+          {.renewal = {this, LeaseRenewal(held_entry, lease, RenewalKind::lease)},
            .index = index,
-           .should_report_extended = own.confirmed && renewal_policy().is_renewed()});
+           .should_report_extended = held_entry.confirmed && renewal_policy().is_renewed()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = pause_end;
-    again = next_renewal_window();
+    next_run = next_renewal_window();
   }
-  own.mutex.unlock();
-  return again;
+  held_entry.mutex.unlock();
+  return next_run;
 }
 
-void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
-  own.mutex.assert_held();
+void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point started) {
+  held_entry.mutex.assert_held();
   const Renewal& renewal = attempt.renewal;
-  const milliseconds lease = own.lease.load();
-  if (renewal.outcome == RenewalOutcome::lost && own.is_needed.load()) lease_.mark_lost();
+  const milliseconds lease = held_entry.lease.load();
+  if (renewal.outcome == RenewalOutcome::lost && held_entry.is_needed.load()) lease_.mark_lost();
 
-  if (renewal.outcome == RenewalOutcome::misplaced) {
+  if (renewal.outcome == RenewalOutcome::server_check_failed) {
     attempt.error = text_or_oom([&] {
-      return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
+      return renewal.error.empty() ? lease_entries_.repair_placement_async(renewal) : renewal.error;
     });
-    attempt.should_report = last_error_ != attempt.error;
+    attempt.should_report_error = last_error_ != attempt.error;
     last_error_ = text_or_oom([&] { return attempt.error; });
-    constexpr milliseconds shortest{20};
-    next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
+    constexpr milliseconds min_retry_delay{20};
+    next_renewal_ = Clock::now() + std::clamp(lease / 50, min_retry_delay, milliseconds(500));
     attempt.should_report_extended = false;
   } else if (attempt.error.empty()) {
     next_renewal_ = started + lease / 3;
@@ -306,47 +318,51 @@ void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
     const auto max_backoff =
         std::clamp(lease_.next_lease_length() / 20, min_backoff, milliseconds(1'000));
     if (attempt.did_server_respond) {
-      // If the entry was written, the new lease is valid until its item expires.
-      if (renewal.partial_renewal_end > own.until.load())
-        own.until.store(renewal.partial_renewal_end);
-      attempt.should_report = conflict_backoff_.count() == 0;
+      // If memcached stored the renewal but the item's TTL is too short for the whole new lease,
+      // the lease is at least valid until the item expires.
+      if (renewal.partial_renewal_end > held_entry.until.load())
+        held_entry.until.store(renewal.partial_renewal_end);
+      attempt.should_report_error = conflict_backoff_.count() == 0;
       // If the CAS id has changed, another client wrote first, so retry soon. Otherwise the server
       // is rejecting writes, for example because its memory is full, so back off exponentially.
-      const bool has_competing_write = std::exchange(conflict_cas_, own.cas.id) != own.cas.id;
+      const bool has_competing_write =
+          std::exchange(conflict_cas_, held_entry.cas.id) != held_entry.cas.id;
       conflict_backoff_ =
           has_competing_write ? min_backoff : std::min(2 * conflict_backoff_, max_backoff);
       next_renewal_ = Clock::now() + conflict_backoff_;
     } else {
-      own.lock.server().health().pause_until(Clock::now() + std::min(retry_backoff, lease / 20));
+      held_entry.lock.server().health().pause_until(Clock::now() +
+                                                    std::min(retry_backoff, lease / 20));
       next_renewal_ = started + max_backoff;
     }
   }
 
-  attempt.again = next_renewal_window();
-  const bool must_retry = !attempt.error.empty() || renewal.outcome == RenewalOutcome::misplaced;
-  if (!must_retry && stop_renewing_if_at_limit()) attempt.again.reset();
-  own.mutex.unlock();
+  attempt.next_run = next_renewal_window();
+  const bool must_retry =
+      !attempt.error.empty() || renewal.outcome == RenewalOutcome::server_check_failed;
+  if (!must_retry && stop_renewing_if_at_limit()) attempt.next_run.reset();
+  held_entry.mutex.unlock();
 }
 
 /// Notifies the observer of the renewal's outcome, and returns when to run again. If the lease has
 /// entries at two servers, only the older one reports `extended`, to avoid duplicate events.
-std::optional<Scheduler::Times> RenewedEntry::report(const BackgroundRenewal& attempt) {
-  own.lock->cluster->report_list_change(own.lock.server());
+std::optional<Scheduler::Times> RenewedEntry::report_renewal(const BackgroundRenewal& attempt) {
+  held_entry.lock->cluster->report_list_change(held_entry.lock.server());
   Event event;
-  if (!attempt.error.empty() && attempt.should_report) {
+  if (!attempt.error.empty() && attempt.should_report_error) {
     event.kind = attempt.renewal.is_server_list_mismatch ? EventKind::servers_differ
                                                          : EventKind::unavailable;
     event.detail = attempt.error;
-    lease_.notify(own.lock, event);
+    lease_.notify(held_entry.lock, event);
   }
   lease_.announce_if_lost();
   if (lease_.state() != KeyLease::State::held) return std::nullopt;
   if (attempt.error.empty() && attempt.should_report_extended &&
-      siblings_.oldest_needed_entry() == this) {
+      lease_entries_.oldest_needed_entry() == this) {
     event.kind = EventKind::extended;
     lease_.notify(lease_.routed_lock(), event);
   }
-  return attempt.again;
+  return attempt.next_run;
 }
 
 }  // namespace memcachedlock::detail

@@ -11,9 +11,9 @@
 
 namespace memcachedlock::detail {
 
-/// Repeats an attempt until it returns true. At process exit, pending RetryTasks keep trying for up
-/// to one minute in total. If the server refuses connections, they stop after one second, which is
-/// enough to cover a restart.
+/// Calls a function every 250 ms until it returns true. At process exit, pending RetryTasks keep
+/// trying for up to one minute in total. If the server refuses connections, they stop after one
+/// second, which is long enough for memcached to restart.
 class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
   /// Makes one attempt, and returns true if no retry is needed. `has_time` is false when the time
@@ -25,19 +25,19 @@ class RetryTask final : public Scheduler::Task, public std::enable_shared_from_t
       : server_(std::move(server)), attempt_(std::move(attempt)) {}
 
   /// Schedules the first attempt after a short delay. Throws if no thread can be started.
-  void start_in(Scheduler& pool) {
-    if (!pool.schedule(shared_from_this(), Scheduler::Times::at(due_))) on_stop();
+  void start_in(Scheduler& scheduler) {
+    if (!scheduler.schedule(shared_from_this(), Scheduler::Times::at(next_attempt_at_))) on_stop();
   }
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
     if (make_attempt(/*has_time=*/true)) return std::nullopt;
-    return Scheduler::Times::at(due_);
+    return Scheduler::Times::at(next_attempt_at_);
   }
 
   void on_stop() override {
-    static const auto began = Clock::now();
+    static const auto exit_began_at = Clock::now();
     const auto has_time = [&] {
-      const auto waited = Clock::now() - began;
+      const auto waited = Clock::now() - exit_began_at;
       if (waited < std::chrono::seconds(1)) return true;
       return waited < std::chrono::minutes(1) && !refuses_connections(server_, retry_interval);
     };
@@ -48,15 +48,15 @@ class RetryTask final : public Scheduler::Task, public std::enable_shared_from_t
   static constexpr std::chrono::milliseconds retry_interval{250};
 
   bool make_attempt(bool has_time) {
-    const FailFastScope scope(due_);
+    const FailFastScope scope(next_attempt_at_);
     const bool is_done = attempt_(has_time);
-    due_ = Clock::now() + retry_interval;
+    next_attempt_at_ = Clock::now() + retry_interval;
     return is_done;
   }
 
   const ServerAddress server_;
   const Attempt attempt_;
-  Clock::time_point due_ = Clock::now() + retry_interval;
+  Clock::time_point next_attempt_at_ = Clock::now() + retry_interval;
 };
 
 }  // namespace memcachedlock::detail

@@ -23,9 +23,10 @@ namespace memcachedlock::detail {
 using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 
 /// An operation that makes one `Call` for each key at each server that holds it. Calls with the
-/// same server and rank (replica index) form a batch. Higher ranks are sent first, so that a waiter
-/// that acquires the first replica of a released lock finds the others already free. Within a batch
-/// the calls stay in key order, which is the order in which all threads lock entry mutexes.
+/// same server and rank (replica index) form a batch. Clients acquire a majority lock from rank 0
+/// upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then finds
+/// the other ranks already free. Within a batch the calls stay in key order, which is the order in
+/// which all threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
 template <class Call>
@@ -38,22 +39,23 @@ class ServerBatches {
   /// server does not delay the others.
   void run() noexcept {
     const NoCancellation no_cancellation;
-    while (!unsent_.empty()) {
-      const std::size_t rank = unsent_.front().rank;
-      const auto first = take_batch();
-      if (unsent_.empty() || unsent_.front().rank != rank) {
-        send_batch(first);
+    while (!unsent_calls_.empty()) {
+      const std::size_t rank = unsent_calls_.front().rank;
+      const auto first_batch = take_batch();
+      if (unsent_calls_.empty() || unsent_calls_.front().rank != rank) {
+        send_batch(first_batch);
         continue;
       }
-      const auto remaining = unsent_;
+      const auto unsent_after_first = unsent_calls_;
       try {
-        std::vector batches{first};
-        while (!unsent_.empty() && unsent_.front().rank == rank) batches.push_back(take_batch());
+        std::vector batches{first_batch};
+        while (!unsent_calls_.empty() && unsent_calls_.front().rank == rank)
+          batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
-        unsent_ = remaining;
-        send_batch(first);
+        unsent_calls_ = unsent_after_first;
+        send_batch(first_batch);
       }
     }
   }
@@ -62,32 +64,34 @@ class ServerBatches {
   /// which may block only on their own server. Returns the server of the next unsent batch, or null
   /// if all have been sent.
   [[nodiscard]] Server* step(const Server& current_server) noexcept {
-    if (!unsent_.empty() && &server_of(unsent_.front()) == &current_server)
+    if (!unsent_calls_.empty() && &server_of(unsent_calls_.front()) == &current_server)
       send_batch(take_batch());
-    return unsent_.empty() ? nullptr : &server_of(unsent_.front());
+    return unsent_calls_.empty() ? nullptr : &server_of(unsent_calls_.front());
   }
 
  protected:
-  /// Calls `replicas_of` for each lease that was not inherited through fork(). If std::bad_alloc is
-  /// thrown, it is thrown before the first such call.
+  /// Creates a Call for each per-server lease that `replicas_of` returns, skipping leases that were
+  /// inherited through fork(). All allocation happens before `replicas_of` is first called, so
+  /// std::bad_alloc leaves the leases untouched.
   template <class F>
   ServerBatches(KeyLeases leases, const F& replicas_of)
       : leases_(leases.size()),
         calls_(leases.size() * (has_majority_lock(leases) ? max_replicas : 1)) {
-    std::size_t count = 0;
-    for (std::size_t key = 0; key < leases.size(); ++key) {
-      leases_[key] = leases[key];
-      if (!leases[key] || leases[key]->is_inherited()) continue;
-      Replicas replicas = replicas_of(*leases[key]);
+    std::size_t call_count = 0;
+    for (std::size_t key_index = 0; key_index < leases.size(); ++key_index) {
+      leases_[key_index] = leases[key_index];
+      if (!leases[key_index] || leases[key_index]->is_inherited()) continue;
+      Replicas replicas = replicas_of(*leases[key_index]);
       for (std::size_t rank = 0; rank < max_replicas; ++rank) {
         if (replicas[rank])
-          static_cast<ReplicaCall&>(calls_[count++]) = {std::move(replicas[rank]), key, rank};
+          static_cast<ReplicaCall&>(calls_[call_count++]) = {std::move(replicas[rank]), key_index,
+                                                             rank};
       }
     }
-    active_calls_ = unsent_ = std::span(calls_).first(count);
-    std::ranges::sort(active_calls_, [](const Call& one, const Call& other) {
-      return std::tie(other.rank, server_of(one).name(), one.key) <
-             std::tie(one.rank, server_of(other).name(), other.key);
+    active_calls_ = unsent_calls_ = std::span(calls_).first(call_count);
+    std::ranges::sort(active_calls_, [](const Call& left, const Call& right) {
+      return std::tie(right.rank, server_of(left).name(), left.key_index) <
+             std::tie(left.rank, server_of(right).name(), right.key_index);
     });
   }
   ~ServerBatches() = default;
@@ -101,20 +105,21 @@ class ServerBatches {
   /// sent.
   template <class F>
   void for_each_key(const F& evaluate) {
-    assert(unsent_.empty());
-    std::ranges::sort(active_calls_, {}, &Call::key);
-    auto next = active_calls_.begin();
-    for (std::size_t key = 0; key < leases_.size(); ++key) {
-      const auto first = next;
-      while (next != active_calls_.end() && next->key == key) ++next;
-      if (leases_[key]) evaluate(*leases_[key], std::span<const Call>(first, next));
+    assert(unsent_calls_.empty());
+    std::ranges::sort(active_calls_, {}, &Call::key_index);
+    auto next_call = active_calls_.begin();
+    for (std::size_t key_index = 0; key_index < leases_.size(); ++key_index) {
+      const auto first = next_call;
+      while (next_call != active_calls_.end() && next_call->key_index == key_index) ++next_call;
+      if (leases_[key_index])
+        evaluate(*leases_[key_index], std::span<const Call>(first, next_call));
     }
   }
 
  private:
   static bool has_majority_lock(KeyLeases leases) {
-    return std::ranges::any_of(leases,
-                               [](const auto& one) { return one && one->spec().is_majority(); });
+    return std::ranges::any_of(
+        leases, [](const auto& lease) { return lease && lease->spec().is_majority(); });
   }
   static Server& server_of(const Call& call) { return call.replica->routed_lock().server(); }
 
@@ -123,12 +128,12 @@ class ServerBatches {
   }
 
   std::span<Call> take_batch() noexcept {
-    const Call& first = unsent_.front();
-    const auto end = std::ranges::find_if(unsent_, [&](const Call& call) {
+    const Call& first = unsent_calls_.front();
+    const auto end = std::ranges::find_if(unsent_calls_, [&](const Call& call) {
       return call.rank != first.rank || &server_of(call) != &server_of(first);
     });
-    const std::span batch(unsent_.begin(), end);
-    unsent_ = unsent_.subspan(batch.size());
+    const std::span batch(unsent_calls_.begin(), end);
+    unsent_calls_ = unsent_calls_.subspan(batch.size());
     return batch;
   }
 
@@ -146,7 +151,7 @@ class ServerBatches {
   SmallArray<std::shared_ptr<KeyLease>> leases_;
   SmallArray<Call, max_replicas> calls_;
   std::span<Call> active_calls_;
-  std::span<Call> unsent_;
+  std::span<Call> unsent_calls_;
 };
 
 }  // namespace memcachedlock::detail

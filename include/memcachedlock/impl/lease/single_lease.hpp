@@ -36,22 +36,22 @@ struct ReleaseOptions {
 /// has several of these per key.
 struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
-  std::size_t key = 0;   ///< The index of the replica's KeyLease within the operation.
-  std::size_t rank = 0;  ///< The replica's index in Replicas.
+  std::size_t key_index = 0;  ///< The index of the replica's KeyLease within the operation.
+  std::size_t rank = 0;       ///< The replica's index in Replicas.
 };
 
 struct RenewalCall : ReplicaCall {
   std::chrono::milliseconds length{0};
-  bool is_renewed = false;
-  /// If this is null and `is_renewed` is false, the replica is lost.
+  bool was_renewed = false;
+  /// If this is null and `was_renewed` is false, the replica is lost.
   std::exception_ptr error;
 };
 
 struct ReleaseCall : ReplicaCall {
-  bool was_held = false;              ///< The lease was still valid when the release began.
-  bool had_lapsed = false;            ///< with_zlock()'s short initial lease had expired.
-  bool should_stay_reserved = false;  ///< The key must stay reserved for LockOptions::at_least.
-  bool is_handed_over = false;        ///< The next thread of this process now holds the lock.
+  bool was_held = false;                 ///< The lease was still valid when the release began.
+  bool had_first_lease_expired = false;  ///< with_zlock()'s short initial lease had expired.
+  bool should_stay_reserved = false;     ///< The key must stay reserved for LockOptions::at_least.
+  bool is_handed_over = false;           ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
   std::string error;  ///< The reason if the outcome is `unavailable`.
 };
@@ -61,9 +61,9 @@ struct ReleaseCall : ReplicaCall {
 class SingleLease final : public KeyLease {
  public:
   explicit SingleLease(Granted&& granted);
-  /// Adds the entry at the key's second server during a server list change, and adopts that entry's
-  /// fencing token. Must be called before the lease is visible to other threads.
-  void add(Granted&& second);
+  /// Adds the entry at the key's second server during a server list change, and makes that entry's
+  /// fencing token the lease's token. Must be called before the lease is visible to other threads.
+  void add(Granted&& second_grant);
   /// Arranges for the lock to be restored after a restart or flush. Must be called after add(), and
   /// once a std::shared_ptr owns the lease.
   void watch_for_restarts() noexcept;
@@ -71,10 +71,10 @@ class SingleLease final : public KeyLease {
   /// (LockOptions::restart_guard), while this lease belongs to a ZLock that was acquired without
   /// it.
   [[nodiscard]] bool lacks_restart_guard_of(const LockSpec& inner) const noexcept;
-  /// Decides whether the nested lock `inner` may reenter this lease, by making the restart check
-  /// that LockOptions::restart_guard of `inner` requires. If it may, records at the server that a
-  /// lock has been granted. If a server has lost this lock, marks the lease as lost and returns
-  /// nullopt. Throws Unavailable, ServerError.
+  /// Decides whether the nested lock `inner` may reenter this lease, by checking whether the server
+  /// was restarted too recently for the LockOptions::restart_guard of `inner`. If reentry is
+  /// allowed, records at the server that a lock has been granted. If a restart or flush has erased
+  /// this lock, marks the lease as lost and returns nullopt. Throws Unavailable, ServerError.
   [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
   /// Allows the lock to be restored after any later restart or flush.
   void enable_reclaim_after_restart() noexcept;
@@ -85,31 +85,33 @@ class SingleLease final : public KeyLease {
   /// Releases replicas at one server. Call this through ReleaseOperation, which also evaluates the
   /// outcome for each key.
   static void release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept;
-  /// Calls release() in a background thread of the server. Returns false if there is no such
-  /// thread.
+  /// Calls release() in a background thread of the server. Returns false if that thread cannot be
+  /// started.
   [[nodiscard]] bool release_async(ReleaseOptions options) noexcept;
 
-  /// Keeps the lock reserved for its owner for `time` while no thread holds it. If the owner has
-  /// not resumed the lock by then, `on_expiry` is called in the background. Returns false if the
-  /// lease is or may be lost.
-  bool reserve(std::chrono::milliseconds time, std::function<void()> on_expiry);
+  /// Keeps the lock reserved for its owner for `duration` while no thread holds it. If the owner
+  /// has not resumed the lock by then, `on_expiry` is called in the background. Returns false if
+  /// the lease is or may be lost.
+  bool reserve(std::chrono::milliseconds duration, std::function<void()> on_expiry);
   /// Turns the reservation into a lease of at least `length`. Returns false if another client holds
   /// or may hold the lock. Throws Unavailable, ServerError.
   bool resume(std::chrono::milliseconds length);
 
   /// Returns the id of the entry at the server where the key was acquired first.
   [[nodiscard]] const std::string& acquisition_id() const noexcept {
-    return entries_.first().own.acquisition_id;
+    return entries_.first().held_entry.acquisition_id;
   }
   [[nodiscard]] FencingToken only_token() const override { return event_token(); }
   [[nodiscard]] FencingToken event_token() const noexcept override {
-    return entries_.first().own.fence;
+    return entries_.first().held_entry.fence;
   }
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] Clock::time_point valid_until() const override { return entries_.valid_until(); }
   void start_renewal() override;
-  [[nodiscard]] Replicas begin_extension(ExtendReason /*reason*/) override { return {shared()}; }
-  [[nodiscard]] Replicas begin_release() noexcept override { return {shared()}; }
+  [[nodiscard]] Replicas begin_extension(ExtendReason /*reason*/) override {
+    return {as_shared_ptr()};
+  }
+  [[nodiscard]] Replicas begin_release() noexcept override { return {as_shared_ptr()}; }
   [[nodiscard]] Release end_release(const ReplicaOutcomes& outcomes) noexcept override {
     return outcomes.front().value_or(Release::lost);
   }
@@ -131,8 +133,8 @@ class SingleLease final : public KeyLease {
   [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
     return entries_.last_lease_length();
   }
-  [[nodiscard]] std::shared_ptr<SingleLease> shared() { return {shared_from_this(), this}; }
-  [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().own; }
+  [[nodiscard]] std::shared_ptr<SingleLease> as_shared_ptr() { return {shared_from_this(), this}; }
+  [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().held_entry; }
 
   static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
   static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
@@ -155,11 +157,12 @@ class SingleLease final : public KeyLease {
   JointEntries entries_;
   // Serializes the owner's operations on the lease.
   Mutex mutex_{Mutex::lease};
-  // Whether the key was released but stays reserved for `at_least`. No owner can resume it.
-  std::atomic<bool> is_kept_for_at_least_{false};
-  std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
-  std::atomic<bool> has_timer_{false};
-  ReservationTimer timer_{*this};
+  // Whether the key was released but stays locked until the minimum lock time (`at_least`) ends.
+  // Unlike an ordinary reservation, it cannot be resumed.
+  std::atomic<bool> is_kept_for_min_lock_time_{false};
+  std::function<void()> on_reservation_expiry_ MCL_GUARDED_BY(mutex_);
+  std::atomic<bool> has_reservation_timer_{false};
+  ReservationTimer reservation_timer_{*this};
 };
 
 }  // namespace memcachedlock::detail

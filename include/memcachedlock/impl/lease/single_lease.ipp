@@ -33,8 +33,8 @@ using std::chrono::milliseconds;
 SingleLease::SingleLease(Granted&& granted)
     : KeyLease(granted.lock), cohort_(granted.cohort), entries_(*this, std::move(granted)) {}
 
-void SingleLease::add(Granted&& second) {
-  first_entry().fence = entries_.add(std::move(second)).own.fence;
+void SingleLease::add(Granted&& second_grant) {
+  first_entry().fence = entries_.add(std::move(second_grant)).held_entry.fence;
 }
 
 std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
@@ -42,7 +42,7 @@ std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
 }
 
 void SingleLease::watch_for_restarts() noexcept {
-  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.watched.begin(); });
+  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.restart_watch.begin(); });
 }
 
 void SingleLease::start_renewal() {
@@ -54,8 +54,8 @@ void SingleLease::start_renewal() {
 void SingleLease::stop_background_work() noexcept {
   entries_.stop_renewal();
   stop_watchdog();
-  if (has_timer_.exchange(false))
-    routed_lock().server().renewal_scheduler().cancel({shared(), &timer_});
+  if (has_reservation_timer_.exchange(false))
+    routed_lock().server().renewal_scheduler().cancel({as_shared_ptr(), &reservation_timer_});
 }
 
 // Release
@@ -64,7 +64,8 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   assert(options.await != Await::never);
   const EventBuffer buffer;
 
-  // unlock() may skip the response only if a background thread can verify the removal later.
+  // unlock() may return without waiting for the server's response only if a background thread can
+  // verify the removal later.
   const Server& server = calls.front().replica->routed_lock().server();
   if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
@@ -89,17 +90,17 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_lease_valid = is_held();
-  const bool has_at_least = options.honor_at_least && spec().options.at_least.count() > 0;
-  const bool must_reserve = has_at_least && Clock::now() < at_least_end();
+  const bool has_min_lock_time = options.honor_at_least && spec().options.at_least.count() > 0;
+  const bool must_reserve = has_min_lock_time && Clock::now() < at_least_end();
 
   // Use compare-and-swap, because the watchdog may mark the lease as lost concurrently, and a loss
   // is final.
   State held = State::held;
   call.was_held = is_lease_valid && state_.compare_exchange_strong(
                                         held, must_reserve ? State::reserved : State::ended);
-  call.had_lapsed = renewal_policy().is_provisional() && Clock::now() >= valid_until();
+  call.had_first_lease_expired = renewal_policy().is_provisional() && Clock::now() >= valid_until();
   call.should_stay_reserved = call.was_held && must_reserve;
-  is_kept_for_at_least_.store(call.should_stay_reserved);
+  is_kept_for_min_lock_time_.store(call.should_stay_reserved);
 
   if (call.was_held) {
     first_entry().note_hold();
@@ -111,15 +112,16 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
 void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept try {
   const MutexLock lock(mutex_);
 
-  // A valid lease has two fast paths: a hand-over, and a release that does not wait for the
-  // response. Neither applies while a server list change gives the lease two entries.
+  // A valid lease has two fast paths: a hand-over to a waiting thread of this process, and a
+  // release that does not wait for the response. Neither applies while a server list change gives
+  // the lease two entries.
   if (call.was_held && entries_.has_only_first_entry()) {
-    HeldEntry& own = first_entry();
-    const MutexLock own_lock(own.mutex);
-    call.is_handed_over = hand_over(own, renewal_policy(), cohort_);
+    HeldEntry& held_entry = first_entry();
+    const MutexLock entry_lock(held_entry.mutex);
+    call.is_handed_over = hand_over(held_entry, renewal_policy(), cohort_);
     const bool may_skip_response = !call.is_handed_over && await == Await::if_contended;
-    const bool is_sent = may_skip_response && own.send_release();
-    if (call.is_handed_over || is_sent) {
+    const bool was_release_sent = may_skip_response && held_entry.send_release();
+    if (call.is_handed_over || was_release_sent) {
       call.outcome = Release::released;
       return;
     }
@@ -138,29 +140,31 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   assert(call.outcome && state() != State::held);
   stop_background_work();
 
-  // The timer frees a reserved key when `at_least` ends. A reservation that got no response may
-  // still have been applied, so it needs the timer too.
+  // If the key stays reserved for the minimum lock time (`at_least`), start a timer that frees it
+  // afterward. Do so even if the reservation request got no response, because it may have been
+  // applied.
   const bool may_be_reserved =
       call.outcome == Release::unavailable && Clock::now() < at_least_end();
   if (call.should_stay_reserved && (call.outcome == Release::released || may_be_reserved)) {
     start_reservation_timer(at_least_end());
   } else {
-    is_kept_for_at_least_.store(false);
+    is_kept_for_min_lock_time_.store(false);
     state_.store(State::ended);
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
 
   // If the lease had expired, report a loss even if the entry was still there, because the work was
-  // not fully protected. The short initial lease of with_zlock() may expire harmlessly
-  // (`had_lapsed`), but only if the release got a response, which shows whether another client took
-  // the key.
-  const bool may_have_lost_key = call.had_lapsed && call.outcome == Release::unavailable;
+  // not fully protected. The exception is the short initial lease of with_zlock(), which is lost
+  // only if another client took the key. If that lease had expired and the release got no response,
+  // we cannot tell, so report a loss.
+  const bool may_have_lost_key =
+      call.had_first_lease_expired && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_lost_key) call.outcome = Release::lost;
   routed_lock().server().note_release();
   if (!call.is_handed_over) LocalQueue::wake(spec());
 
   if (call.outcome == Release::lost) {
-    entries_.remove_others_async();
+    entries_.remove_all_but_first_async();
     return announce_loss();
   }
   if (call.outcome == Release::unavailable) {
@@ -178,16 +182,16 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
         : options_(release_options) {
       options_.await = Await::always;
       if (const RoutedLock& lock = lease->routed_lock(); !lock.is_skipped())
-        ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
+        start_ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
       call_.replica = std::move(lease);
     }
     /// If a request has timed out since this task was queued, the release fails fast instead of
     /// waiting for another timeout.
     std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
-      const FailFastScope scope(due_);
+      const FailFastScope scope(queued_at_);
       release({&call_, 1}, options_);
       if (options_.warn_of_loss) call_.replica->warn_if_lost();
-      ticket_.reset();
+      start_ticket_.reset();
       return std::nullopt;
     }
     void on_stop() override { (void)run({}); }
@@ -195,12 +199,12 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
    private:
     ReleaseOptions options_;
     ReleaseCall call_;
-    std::optional<StartTicket> ticket_;
-    const Clock::time_point due_ = Clock::now();
+    std::optional<StartTicket> start_ticket_;
+    const Clock::time_point queued_at_ = Clock::now();
   };
   try {
     return routed_lock().server().acquire_scheduler().schedule(
-        std::make_shared<ReleaseTask>(shared(), options), Scheduler::Times::high_priority());
+        std::make_shared<ReleaseTask>(as_shared_ptr(), options), Scheduler::Times::high_priority());
   } catch (const std::exception&) {
     return false;
   }
@@ -209,7 +213,7 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
 void SingleLease::remove_now() noexcept {
   if (is_inherited()) return;
   const EventBuffer buffer;
-  entries_.remove_others_async();
+  entries_.remove_all_but_first_async();
   stop_background_work();
   {
     const MutexLock lock(mutex_);
@@ -231,25 +235,25 @@ void SingleLease::remove_async() noexcept {
 
 bool SingleLease::may_batch_removal(const ReleaseCall& call, Await await) {
   if (call.outcome || !call.was_held || !entries_.has_only_first_entry()) return false;
-  HeldEntry& own = first_entry();
-  const MutexLock lock(own.mutex);
+  HeldEntry& held_entry = first_entry();
+  const MutexLock lock(held_entry.mutex);
   // A release that need not wait for its response is cheaper than a batched one.
-  if (await == Await::if_contended && own.may_send_release()) return false;
-  return own.is_alone() && !LocalQueue::has(spec());
+  if (await == Await::if_contended && held_entry.may_send_release()) return false;
+  return held_entry.is_alone() && !LocalQueue::has(spec());
 }
 
 /// Removes eligible entries in batches. The caller individually releases each key that is left
 /// without an outcome.
 void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept {
-  std::vector<ReleaseCall*> batched;
+  std::vector<ReleaseCall*> batched_calls;
   try {
     for (ReleaseCall& call : calls) {
-      if (call.replica->may_batch_removal(call, await)) batched.push_back(&call);
+      if (call.replica->may_batch_removal(call, await)) batched_calls.push_back(&call);
     }
   } catch (const std::bad_alloc&) {
     return;
   }
-  for_each_chunk(batched, Server::max_locks_per_request, [](std::span<ReleaseCall*> chunk) {
+  for_each_chunk(batched_calls, Server::max_locks_per_request, [](std::span<ReleaseCall*> chunk) {
     std::array<HeldEntry*, Server::max_locks_per_request> entries{};
     std::array<std::optional<Release>, Server::max_locks_per_request> outcomes;
     for (std::size_t index = 0; index < chunk.size(); ++index)
@@ -272,23 +276,25 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
 
 bool SingleLease::lacks_restart_guard_of(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
-         !entries_.first().own.may_reclaim.load();
+         !entries_.first().held_entry.may_reclaim.load();
 }
 
 std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
-  // This lease has not been watching for restarts so far. If it was acquired only moments ago,
-  // there is still time to restore the lock after any restart or flush since then. For an older
-  // lease it may be too late, so check that the server still has the id that it had at the acquire.
-  constexpr milliseconds max_unwatched_age{300};
-  const bool may_have_missed_restart = Clock::now() - renewal_policy().since() > max_unwatched_age;
+  // So far, nothing has polled the server for restarts on behalf of this lease. If the lease was
+  // acquired only moments ago, there is still time to restore it after any restart or flush since
+  // then. For an older lease it may be too late, so check that the id in the server's metadata,
+  // which changes with each restart or flush, is the same as at the acquire.
+  constexpr milliseconds max_age_without_restart_check{300};
+  const bool may_have_missed_restart =
+      Clock::now() - renewal_policy().since() > max_age_without_restart_check;
 
   Admission admission{.is_admitted = true};
   entries_.for_each([&](RenewedEntry& renewed_entry) {
     if (!admission.is_admitted || was_lost()) return;
-    Server& server = renewed_entry.own.lock.server();
+    Server& server = renewed_entry.held_entry.lock.server();
     const Key& key = spec().key;
     if (may_have_missed_restart &&
-        id_of(server.read(key).metadata) != renewed_entry.own.home.metadata().id)
+        id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata().id)
       return mark_lost();
 
     admission =
@@ -299,10 +305,11 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
 }
 
 void SingleLease::enable_reclaim_after_restart() noexcept {
-  // Set the flag on the first entry even if it was dropped, because later entries copy it from
-  // there.
+  // Set `may_reclaim` on the first entry even if the key has since moved to another server, because
+  // entries that are added later copy the flag from the first.
   first_entry().may_reclaim.store(true);
-  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.own.may_reclaim.store(true); });
+  entries_.for_each(
+      [](RenewedEntry& renewed_entry) { renewed_entry.held_entry.may_reclaim.store(true); });
   watch_for_restarts();
 }
 
@@ -325,7 +332,7 @@ void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexce
     try {
       RenewalCall& renewal = renewals.emplace_back();
       renewal.replica = calls[index].replica;
-      renewal.key = index;
+      renewal.key_index = index;
       renewal.length = std::min<milliseconds>(
           remaining + std::chrono::seconds(1),
           std::max(lease.renewal_policy().length(), lease.spec().options.at_least));
@@ -340,24 +347,26 @@ void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexce
   for (const RenewalCall& renewal : renewals) {
     try {
       if (renewal.error) std::rethrow_exception(renewal.error);
-      // After such a slow response, a missing entry does not prove a loss, because the reservation
-      // may simply have expired.
-      if (!renewal.is_renewed && Clock::now() - began >= renewal.length)
+      // If the response took longer than the reservation lasts, a missing entry does not prove that
+      // the lock was lost, because the reservation may simply have expired.
+      if (!renewal.was_renewed && Clock::now() - began >= renewal.length)
         throw Unavailable("no response within the minimum lock time");
-      calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
+      calls[renewal.key_index].outcome = renewal.was_renewed ? Release::released : Release::lost;
     } catch (const std::exception& error) {
-      mark_unavailable(calls[renewal.key], error);
+      mark_unavailable(calls[renewal.key_index], error);
     }
   }
 }
 
-/// Returns whether the key must be kept for LockOptions::at_least, but its entry expires too early.
+/// Returns whether the key must stay locked for the minimum lock time (LockOptions::at_least), but
+/// its entry in memcached would expire before then.
 bool SingleLease::needs_reservation() const {
-  return is_kept_for_at_least_.load() && state() == State::reserved &&
+  return is_kept_for_min_lock_time_.load() && state() == State::reserved &&
          valid_until() < at_least_end();
 }
 
-/// Retries the reservations that got no response, in the background, until their leases expire.
+/// If the request that reserves a key for its minimum lock time got no response, retries it in the
+/// background until the key's lease expires.
 void SingleLease::retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept {
   const auto has_failed = [](const ReleaseCall& call) {
     return call.outcome == Release::unavailable && call.replica->needs_reservation();
@@ -406,9 +415,9 @@ void SingleLease::extend(std::span<RenewalCall> calls) noexcept {
   renew(calls, RenewalKind::lease);
   for (RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
-    if (!call.is_renewed && !call.error) lease.mark_lost();
+    if (!call.was_renewed && !call.error) lease.mark_lost();
     // The watchdog may have declared the lease lost while the renewal was in flight.
-    if (lease.state() != State::held) call.is_renewed = false;
+    if (lease.state() != State::held) call.was_renewed = false;
     if (lease.state() == State::lost) lease.announce_loss();
   }
 }
@@ -417,8 +426,9 @@ bool SingleLease::may_renew(RenewalKind kind) const {
   return kind == RenewalKind::lease ? is_held() : state() == State::reserved;
 }
 
-/// Renews leases in a shared request if they are stored at one server and keep their duration. The
-/// others are renewed individually, because they may need additional requests or a second server.
+/// Leases that are stored at only one server and need no longer duration are renewed together in
+/// one request. The others are renewed individually, because they may need additional requests or a
+/// second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
     for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
@@ -431,11 +441,11 @@ void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept
   }
 
   for (RenewalCall& call : calls) {
-    if (call.is_renewed || call.error) continue;
+    if (call.was_renewed || call.error) continue;
     try {
       SingleLease& lease = *call.replica;
       const MutexLock lock(lease.mutex_);
-      call.is_renewed = lease.may_renew(kind) && lease.entries_.renew(call.length, kind);
+      call.was_renewed = lease.may_renew(kind) && lease.entries_.renew(call.length, kind);
     } catch (const std::exception&) {
       call.error = std::current_exception();
     }
@@ -449,8 +459,8 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   renewals.reserve(calls.size());
   std::vector<Renewal*> open;
 
-  // A release changes the state before it locks the entry, so either may_renew() sees the release
-  // or the release waits for this renewal.
+  // A released lock must not be renewed. A release changes the lease's state before it locks the
+  // entry, so either may_renew() sees the release or the release waits for this renewal.
   const LockedEntries locked(entries);
   for (const RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
@@ -467,13 +477,13 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
 
   renew_in_shared_round_trips(std::move(open), Server::no_limit, max_tries);
   for (std::size_t index = 0; index < calls.size(); ++index) {
-    calls[index].is_renewed = renewals[index].outcome == RenewalOutcome::done;
+    calls[index].was_renewed = renewals[index].outcome == RenewalOutcome::done;
   }
 }
 
 // Reservation
 
-bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
+bool SingleLease::reserve(milliseconds duration, std::function<void()> on_expiry) {
   const EventBuffer buffer;
   bool is_reserved = false;
   {
@@ -485,10 +495,10 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     try {
       const auto breaker_scope = spec().breaker_scope();
       routed_lock().throw_if_skipped();
-      // A server list change waits only for the longest lease that the servers know of, so make the
-      // reservation's duration count as a lease duration.
-      renewal_policy().lengthen(time);
-      is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
+      // A server list change waits only for the longest lease that the servers know of, so raise
+      // the lease duration to the reservation's duration, which makes the renewal record it.
+      renewal_policy().lengthen(duration);
+      is_reserved = was_held && entries_.renew(duration, RenewalKind::reservation);
     } catch (const std::exception&) {
       // The reservation may not have been stored, so treat it as failed.
     }
@@ -496,7 +506,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
       // Set up the timer under the mutex, because another thread of the owner may call resume() at
       // once.
       assert(state() == State::reserved || state() == State::ended);
-      on_expiry_ = std::move(on_expiry);
+      on_reservation_expiry_ = std::move(on_expiry);
       stop_background_work();
       start_reservation_timer(valid_until());
     } else {
@@ -507,7 +517,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
   }
 
   if (is_reserved) {
-    notify(routed_lock(), {.kind = EventKind::reserved, .duration = time});
+    notify(routed_lock(), {.kind = EventKind::reserved, .duration = duration});
   } else if (state() == State::lost) {
     // The state is `ended` instead if another thread of the owner has removed the entry.
     announce_loss();
@@ -519,14 +529,16 @@ bool SingleLease::resume(milliseconds length) {
   const EventBuffer buffer;
   {
     const MutexLock lock(mutex_);
-    if (state() != State::reserved || is_kept_for_at_least_.load() || is_inherited()) return false;
+    if (state() != State::reserved || is_kept_for_min_lock_time_.load() || is_inherited())
+      return false;
     const auto now = Clock::now();
     const bool is_resumed = now < valid_until() && entries_.renew(length, RenewalKind::lease);
-    // Only a held lease can be marked as lost, so the store below cannot overwrite a loss.
+    // mark_lost() has no effect on a reserved lease, so setting the state below cannot overwrite a
+    // loss.
     assert(state() != State::lost);
     state_.store(is_resumed ? State::held : State::ended);
     if (!is_resumed) {
-      // The timer ignores a lease that has ended, so remove the entries here.
+      // The reservation timer does nothing once the state is `ended`, so remove the entries here.
       entries_.remove_all_async();
       return false;
     }
@@ -538,8 +550,8 @@ bool SingleLease::resume(milliseconds length) {
 
 void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
   try {
-    has_timer_.store(true);
-    routed_lock().server().renewal_scheduler().schedule({shared(), &timer_},
+    has_reservation_timer_.store(true);
+    routed_lock().server().renewal_scheduler().schedule({as_shared_ptr(), &reservation_timer_},
                                                         Scheduler::Times::at(end));
   } catch (const std::exception&) {
     // Without a timer thread, the reservation simply expires in memcached.
@@ -553,11 +565,11 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
   {
     const MutexLock lock(lease_.mutex_);
     const auto end =
-        lease_.is_kept_for_at_least_.load() ? lease_.at_least_end() : lease_.valid_until();
+        lease_.is_kept_for_min_lock_time_.load() ? lease_.at_least_end() : lease_.valid_until();
     State reserved = State::reserved;
     if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
     if (!lease_.state_.compare_exchange_strong(reserved, State::ended)) return std::nullopt;
-    on_expiry = std::move(lease_.on_expiry_);
+    on_expiry = std::move(lease_.on_reservation_expiry_);
     lease_.entries_.remove_all_async();
   }
   try {
@@ -568,17 +580,19 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
   return std::nullopt;
 }
 
-/// Removes an owner's reservation at process exit, but leaves a key that is kept for `at_least`.
-/// Uses try_lock(), because the function that called exit() may hold the mutex.
+/// Removes an owner's reservation at process exit, but leaves a key that must stay locked for its
+/// minimum lock time (`at_least`). Uses try_lock(), because the function that called exit() may
+/// hold the mutex.
 void SingleLease::ReservationTimer::on_stop() {
-  if (lease_.is_kept_for_at_least_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock())
+  if (lease_.is_kept_for_min_lock_time_.load() || lease_.is_inherited() ||
+      !lease_.mutex_.try_lock())
     return;
   State reserved = State::reserved;
   const bool has_ended = lease_.state_.compare_exchange_strong(reserved, State::ended);
   lease_.mutex_.unlock();
   if (!has_ended) return;
   lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
-    remove_entry_at_exit(renewed_entry.own.lock, renewed_entry.own.acquisition_id);
+    remove_entry_at_exit(renewed_entry.held_entry.lock, renewed_entry.held_entry.acquisition_id);
   });
 }
 

@@ -34,16 +34,18 @@ class MajorityAcquire final : public KeyAcquire {
   /// One attempt to acquire the key at each server in turn. If it does not get a majority, another
   /// round follows.
   struct Round {
-    Ranks untried = Ranks().set();
+    Ranks untried_ranks = Ranks().set();
     /// The replicas that this acquire held but released, because it had to wait too long at a later
     /// server.
-    Ranks yielded = {};
-    /// Whether the round is trying to get the released replicas (`yielded`) back, without waiting
-    /// for them.
+    Ranks released_ranks = {};
+    /// Whether the round is trying to get the released replicas (`released_ranks`) back, without
+    /// waiting for them.
     bool is_reacquiring = false;
     bool has_waited = false;
-    std::size_t unavailable = 0;
-    Clock::time_point guarded_until = Clock::time_point::max();
+    std::size_t unavailable_count = 0;
+    /// The earliest time at which a server that was recently restarted, or is down, is worth
+    /// another attempt.
+    Clock::time_point retry_server_at = Clock::time_point::max();
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -58,21 +60,21 @@ class MajorityAcquire final : public KeyAcquire {
   std::optional<NextStep> end_round();
   std::optional<NextStep> time_out();
   void end_replica_acquire() noexcept;
-  void roll_back() noexcept;
+  void release_held_replicas() noexcept;
 
   const RoutedLock lock_;
   const OwnerId& owner_;
   RoutedLock blocking_lock_;
   Server* server_;
   std::optional<Round> round_;
-  Clock::time_point next_round_{};
-  Replicas held_;
+  Clock::time_point next_round_at_{};
+  Replicas held_replicas_;
 
-  // The state of the replica acquire that is in progress.
+  // The state of the acquire that is in progress at one of the three servers.
   std::optional<WaitContext> no_wait_context_;
-  std::optional<SingleAcquire> replica_;
+  std::optional<SingleAcquire> replica_acquire_;
   std::size_t rank_ = 0;
-  Clock::time_point replica_started_{};
+  Clock::time_point replica_acquire_began_at_{};
   bool is_first_step_ = false;
 };
 

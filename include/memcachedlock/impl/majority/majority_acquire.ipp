@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::chrono::milliseconds pause_between_rounds{500};
-constexpr std::chrono::milliseconds yield_replicas_after{500};
+constexpr std::chrono::milliseconds max_wait_holding_replicas{500};
 
 /// Returns whether the error means that a server is down or failing, in which case the other two
 /// may still form a majority. An unreadable item does not count, because it may be a lock written
@@ -47,21 +47,21 @@ MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, W
 MajorityAcquire::~MajorityAcquire() {
   (void)detect_fork();
   end_replica_acquire();
-  roll_back();
+  release_held_replicas();
   if (result().kind != KeyHold::Kind::reentered)
     poll_servers(lock_->cluster, lock_->options.timeout);
 }
 
 void MajorityAcquire::abandon() noexcept {
-  if (replica_) replica_->abandon();
-  for (auto& replica : held_) {
+  if (replica_acquire_) replica_acquire_->abandon();
+  for (auto& replica : held_replicas_) {
     if (replica) std::exchange(replica, nullptr)->remove_async();
   }
 }
 
 void MajorityAcquire::reset_after_fork() noexcept {
-  replica_.reset();
-  held_ = {};
+  replica_acquire_.reset();
+  held_replicas_ = {};
   round_.reset();
 }
 
@@ -71,8 +71,8 @@ std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
   auto next_step = continue_round();
   if (!next_step) return std::nullopt;
   server_ = next_step->server;
-  // If another thread of the same owner acquires the key, nothing wakes this acquire, so it must
-  // poll to find out that it can reenter.
+  // If another thread acquires the key for the same owner, this acquire can share that lock
+  // reentrantly. Nothing wakes it up in that case, so it must poll.
   if (spec().has_shared_owner()) {
     next_step->due =
         std::min<Clock::time_point>(next_step->due, Clock::now() + spec().options.interval);
@@ -86,22 +86,23 @@ std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
 
 std::optional<NextStep> MajorityAcquire::continue_round() {
   if (!round_) {
-    if (Clock::now() < next_round_ && !wait().is_over())
-      return NextStep{wait().next_check(next_round_), server_};
+    if (Clock::now() < next_round_at_ && !wait().is_over())
+      return NextStep{wait().next_check(next_round_at_), server_};
     set_guarded_until({});
     round_ = Round{};
-    const auto first = begin_next_replica();
-    if (&replica_->server() != server_) return first;
+    const auto first_step = begin_next_replica();
+    if (&replica_acquire_->server() != server_) return first_step;
   }
   try {
     return step_replica_acquire();
   } catch (const Error& error) {
-    if (!is_outage(error) || !replica_) throw;
+    if (!is_outage(error) || !replica_acquire_) throw;
     end_replica_acquire();
-    if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
+    if (++round_->unavailable_count <= max_replicas - spec().quorum_size())
+      return begin_next_replica();
     if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
     if (spec().retries(error)) {
-      round_->guarded_until = Clock::now() + pause_between_rounds;
+      round_->retry_server_at = Clock::now() + pause_between_rounds;
       wait().has_waited_for_server = true;
       warn_of_outage(error);
     }
@@ -111,82 +112,85 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
 }
 
 std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
-  if (std::exchange(is_first_step_, false)) replica_started_ = Clock::now();
-  replica_->blocking_lock().throw_if_skipped();
-  const auto next_step = replica_->step(/*cancelled=*/false);
-  const auto restart_guard_end = replica_->guarded_until();
+  if (std::exchange(is_first_step_, false)) replica_acquire_began_at_ = Clock::now();
+  replica_acquire_->blocking_lock().throw_if_skipped();
+  const auto next_step = replica_acquire_->step(/*cancelled=*/false);
+  const auto restart_guard_end = replica_acquire_->guarded_until();
   if (next_step && !restart_guard_end) return keep_waiting_for_replica(*next_step);
-  held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
-  if (!held_[rank_]) blocking_lock_ = replica_->blocking_lock();
+  held_replicas_[rank_] = std::static_pointer_cast<SingleLease>(replica_acquire_->result().lease);
+  if (!held_replicas_[rank_]) blocking_lock_ = replica_acquire_->blocking_lock();
   end_replica_acquire();
   if (restart_guard_end)
-    round_->guarded_until = std::min(round_->guarded_until, *restart_guard_end);
-  // try_lock() stops at a replica that another client holds. Otherwise two clients might get one
-  // replica each, and both fail.
-  if (!held_[rank_] && !restart_guard_end && !round_->is_reacquiring) {
+    round_->retry_server_at = std::min(round_->retry_server_at, *restart_guard_end);
+  // The wait has timed out (or this is try_lock()) at a server where another client holds the key.
+  // Give up rather than try the next server, or two clients might get one server each and both
+  // fail.
+  if (!held_replicas_[rank_] && !restart_guard_end && !round_->is_reacquiring) {
     notify_contended();
     return time_out();
   }
-  return Clock::now() < quorum_valid_until(held_) ? finish() : begin_next_replica();
+  return Clock::now() < quorum_valid_until(held_replicas_) ? finish() : begin_next_replica();
 }
 
-/// Continues to wait for the current replica. A long wait means that another client holds the lock
-/// without the replicas that this waiter has. The waiter then releases those replicas, because the
-/// holder needs them to survive a server failure.
+/// Continues to wait for the key at the current server. If the wait is long, another client
+/// evidently holds the lock at the other two servers. This waiter then releases the key at the
+/// server where it already has it, so that the holder can acquire it there and survive a server
+/// failure.
 NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
-  if (replica_->is_contended()) {
+  if (replica_acquire_->is_contended()) {
     notify_contended();
-    blocking_lock_ = replica_->blocking_lock();
+    blocking_lock_ = replica_acquire_->blocking_lock();
     round_->has_waited = true;
   }
-  if (held_ == Replicas{} || round_->is_reacquiring) return next_step;
-  const auto yield_at = replica_started_ + yield_replicas_after;
-  if (Clock::now() < yield_at) {
-    next_step.due = std::min(next_step.due, yield_at);
+  if (held_replicas_ == Replicas{} || round_->is_reacquiring) return next_step;
+  const auto release_replicas_at = replica_acquire_began_at_ + max_wait_holding_replicas;
+  if (Clock::now() < release_replicas_at) {
+    next_step.due = std::min(next_step.due, release_replicas_at);
     return next_step;
   }
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    if (held_[rank]) round_->yielded.set(rank);
+    if (held_replicas_[rank]) round_->released_ranks.set(rank);
   }
-  roll_back();
+  release_held_replicas();
   return next_step;
 }
 
 /// Starts acquiring the key at the next server. A waiter may get the key at a later server after it
-/// has released the earlier ones during a long wait. It then keeps that server and retries the
-/// earlier ones without waiting. If it started over instead, other clients could starve it.
+/// has released the earlier ones during a long wait. It then keeps the key at that server and
+/// retries the earlier servers without waiting. If it started over instead, other clients could
+/// starve it.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
-  if (round.untried.none() && !round.is_reacquiring && held_ != Replicas{}) {
-    round.untried = round.yielded;
+  if (round.untried_ranks.none() && !round.is_reacquiring && held_replicas_ != Replicas{}) {
+    round.untried_ranks = round.released_ranks;
     round.is_reacquiring = true;
     no_wait_context_ = wait();
     no_wait_context_->deadline = Clock::now();
     if (wait().mode == WaitMode::thread) no_wait_context_->mode = WaitMode::no_wait;
   }
-  if (round.untried.none()) return end_round();
-  rank_ = static_cast<std::size_t>(std::countr_zero(round.untried.to_ulong()));
-  round.untried.reset(rank_);
-  replica_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
-                   round.is_reacquiring ? *no_wait_context_ : wait());
+  if (round.untried_ranks.none()) return end_round();
+  rank_ = static_cast<std::size_t>(std::countr_zero(round.untried_ranks.to_ulong()));
+  round.untried_ranks.reset(rank_);
+  replica_acquire_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
+                           round.is_reacquiring ? *no_wait_context_ : wait());
   is_first_step_ = true;
-  return NextStep::now_at(replica_->server());
+  return NextStep::now_at(replica_acquire_->server());
 }
 
-/// Creates the lease from the quorum. Much of the first replica's lease may have elapsed by now, so
-/// SetAcquire extends the lease if necessary.
+/// Creates the lease once the key is held at two servers. Much of the lease at the first server may
+/// have elapsed while waiting for the second, so the caller (SetAcquire) extends it if necessary.
 std::optional<NextStep> MajorityAcquire::finish() {
-  const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_);
+  const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_replicas_);
   // The replicas may have expired or nearly expired if the process was paused.
   if (!lease->is_held() || lease->is_nearly_expired()) return end_round();
-  held_ = {};
+  held_replicas_ = {};
   try {
     lease->set_at_least_end(Clock::now() + spec().options.at_least);
     if (lease->renewal_policy().is_renewed()) lease->start_renewal();
   } catch (const std::exception& error) {
     lease->remove_async();
-    if (const auto* const no_thread = dynamic_cast<const std::system_error*>(&error))
-      raise_no_thread(lock_, *no_thread);
+    if (const auto* const thread_error = dynamic_cast<const std::system_error*>(&error))
+      raise_no_thread(lock_, *thread_error);
     throw;
   }
   succeed(lease);
@@ -198,34 +202,34 @@ std::optional<NextStep> MajorityAcquire::finish() {
 /// round released replicas during a long wait, because those may be free now.
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
-  const bool is_blocked_by_restart_guard = round.guarded_until != Clock::time_point::max();
-  if (is_blocked_by_restart_guard && round.yielded.none()) warn_of_restart_guard();
+  const bool is_blocked_by_restart_guard = round.retry_server_at != Clock::time_point::max();
+  if (is_blocked_by_restart_guard && round.released_ranks.none()) warn_of_restart_guard();
   if (wait().is_over()) return time_out();
-  roll_back();
-  next_round_ = Clock::now();
-  if (round.yielded.none()) {
-    next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
-    if (is_blocked_by_restart_guard) set_guarded_until(next_round_);
+  release_held_replicas();
+  next_round_at_ = Clock::now();
+  if (round.released_ranks.none()) {
+    next_round_at_ = std::min(round.retry_server_at, next_round_at_ + pause_between_rounds);
+    if (is_blocked_by_restart_guard) set_guarded_until(next_round_at_);
   }
-  return NextStep{wait().next_check(next_round_), &RoutedLock(lock_.spec()).server()};
+  return NextStep{wait().next_check(next_round_at_), &RoutedLock(lock_.spec()).server()};
 }
 
 std::optional<NextStep> MajorityAcquire::time_out() {
-  roll_back();
+  release_held_replicas();
   notify_given_up(GiveUp::timed_out);
   return std::nullopt;
 }
 
 void MajorityAcquire::end_replica_acquire() noexcept {
-  if (replica_ && wait().mode == WaitMode::event_loop) replica_->abandon();
-  replica_.reset();
+  if (replica_acquire_ && wait().mode == WaitMode::event_loop) replica_acquire_->abandon();
+  replica_acquire_.reset();
 }
 
 /// Releases the held replicas in reverse rank order, so that a waiter that gets the first replica
 /// finds the others free.
-void MajorityAcquire::roll_back() noexcept {
+void MajorityAcquire::release_held_replicas() noexcept {
   for (std::size_t rank = max_replicas; rank-- > 0;) {
-    const auto replica = std::exchange(held_[rank], nullptr);
+    const auto replica = std::exchange(held_replicas_[rank], nullptr);
     if (!replica) continue;
     wait().mode == WaitMode::event_loop ? replica->remove_async() : replica->remove_now();
   }

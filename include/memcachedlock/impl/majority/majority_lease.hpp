@@ -15,7 +15,7 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the time until which a quorum of the replicas' leases remains valid.
+/// Returns the time until which the leases at two of the three servers remain valid.
 [[nodiscard]] Clock::time_point quorum_valid_until(const Replicas& replicas);
 
 /// A KeyLease that consists of up to three per-server leases (replicas). Any two majorities have a
@@ -48,15 +48,16 @@ class MajorityLease final : public KeyLease {
     return spec().options.timeout;
   }
   [[nodiscard]] Clock::time_point next_watchdog_check() const override;
-  std::optional<Clock::time_point> watch() override;
+  std::optional<Clock::time_point> on_watchdog_check() override;
 
   [[nodiscard]] Replicas replicas() const;
   /// Ends the lease, and returns its replicas.
-  [[nodiscard]] Replicas end() noexcept;
+  [[nodiscard]] Replicas end_and_take_replicas() noexcept;
   [[nodiscard]] bool needs_repair(std::size_t rank);
   void start_repairs();
   void cancel_repairs() noexcept;
-  /// Adds a replica that a Repair has acquired. Returns false if the lease is not held any more.
+  /// Adds the lease that a background Repair has acquired at a missing server. Returns false if the
+  /// lease is not held any more.
   [[nodiscard]] bool add(std::size_t rank, const std::shared_ptr<SingleLease>& replica);
 
   std::array<FencingToken, max_replicas> tokens_{};
@@ -68,7 +69,7 @@ class MajorityLease final : public KeyLease {
   // The latest time that valid_until() has ever returned.
   mutable Clock::time_point latest_reported_expiry_ MCL_GUARDED_BY(mutex_){};
   std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);
-  std::array<Clock::time_point, max_replicas> missing_since_ MCL_GUARDED_BY(mutex_){};
+  std::array<Clock::time_point, max_replicas> replica_missing_since_ MCL_GUARDED_BY(mutex_){};
 };
 
 }  // namespace memcachedlock::detail

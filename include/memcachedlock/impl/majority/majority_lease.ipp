@@ -18,7 +18,7 @@ using std::chrono::milliseconds;
 
 namespace {
 
-constexpr milliseconds check_interval{500};
+constexpr milliseconds replica_check_interval{500};
 
 bool is_replica_held(const std::shared_ptr<SingleLease>& replica) {
   return replica && replica->is_held();
@@ -75,11 +75,11 @@ class MajorityLease::Repair final : public BackgroundOperation {
                                                     spec_->options.timeout, RestartGuard::strict);
       if (now.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const std::exception&) {
-      // A request failed or memory ran out, so retry after `check_interval`.
+      // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
     }
     const RoutedLock lock = is_replica_held(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
-    return NextStep{Clock::now() + check_interval, &lock.server()};
+    return NextStep{Clock::now() + replica_check_interval, &lock.server()};
   }
 
   void abandon() noexcept override {
@@ -120,10 +120,11 @@ FencingToken MajorityLease::only_token() const {
 }
 
 std::map<std::string, FencingToken> MajorityLease::fencing_tokens() const {
-  std::map<std::string, FencingToken> all;
+  std::map<std::string, FencingToken> tokens;
   const std::array<std::string, max_replicas> names = token_names(spec().key.given());
-  for (std::size_t rank = 0; rank < max_replicas; ++rank) all.emplace(names[rank], tokens_[rank]);
-  return all;
+  for (std::size_t rank = 0; rank < max_replicas; ++rank)
+    tokens.emplace(names[rank], tokens_[rank]);
+  return tokens;
 }
 
 Clock::time_point MajorityLease::valid_until() const {
@@ -150,17 +151,18 @@ void MajorityLease::start_renewal() {
 /// majority remains, rather than only when the lease is about to expire.
 Clock::time_point MajorityLease::next_watchdog_check() const {
   const auto now = Clock::now();
-  return std::min(now + std::min(last_lease_length() / 12, check_interval), loss_deadline());
+  return std::min(now + std::min(last_lease_length() / 12, replica_check_interval),
+                  loss_deadline());
 }
 
-std::optional<Clock::time_point> MajorityLease::watch() {
+std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
   if (state() == State::held) {
     if (renewal_policy().is_renewed() && Clock::now() < renewal_policy().limit()) start_repairs();
     return next_watchdog_check();
   }
   cancel_repairs();
-  // Keep the replicas of a lost lease until the latest expiry that valid_until() has reported,
-  // because the holder may still be working until then.
+  // The lease is lost, but keep the key locked at the remaining servers until the latest expiry
+  // that valid_until() has reported, because the holder may still be working until then.
   Replicas remaining_replicas;
   {
     const MutexLock lock(mutex_);
@@ -172,16 +174,17 @@ std::optional<Clock::time_point> MajorityLease::watch() {
   return std::nullopt;
 }
 
-/// Returns whether to acquire the key at server `rank` now. If the key was lost there, waits until
-/// the other servers were due for renewal. An operator may have force-released the whole lock,
-/// which those renewals would detect, and the key must then not be acquired again.
+/// Returns whether to acquire the key at server `rank` now. If we held the key there and lost it,
+/// an operator may have force-released the whole lock, in which case it must not be acquired again.
+/// So the result stays false until the leases at the other servers were due for renewal, which
+/// would detect a forced release.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
   if (!repairs_[rank].expired() || is_replica_held(replicas_[rank])) return false;
   const auto now = Clock::now();
-  if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
-  return !replicas_[rank] ||
-         now >= missing_since_[rank] + renewal_policy().length() / 3 + check_interval;
+  if (replica_missing_since_[rank] == Clock::time_point{}) replica_missing_since_[rank] = now;
+  return !replicas_[rank] || now >= replica_missing_since_[rank] + renewal_policy().length() / 3 +
+                                        replica_check_interval;
 }
 
 /// Sets up each AsyncDriver without holding `mutex_`. A running repair locks `mutex_` while it
@@ -203,12 +206,12 @@ void MajorityLease::start_repairs() {
 }
 
 void MajorityLease::cancel_repairs() noexcept {
-  std::array<std::weak_ptr<AsyncDriver>, max_replicas> all;
+  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs;
   {
     const MutexLock lock(mutex_);
-    all.swap(repairs_);
+    repairs.swap(repairs_);
   }
-  for (const auto& repair : all) {
+  for (const auto& repair : repairs) {
     if (const auto driver = repair.lock()) driver->cancel();
   }
 }
@@ -218,7 +221,7 @@ bool MajorityLease::add(std::size_t rank, const std::shared_ptr<SingleLease>& re
   const auto until = quorum_valid_until(replicas_);
   if (state() != State::held || Clock::now() >= until) return false;
   replicas_[rank] = replica;
-  missing_since_[rank] = {};
+  replica_missing_since_[rank] = {};
   return true;
 }
 
@@ -229,22 +232,22 @@ Replicas MajorityLease::begin_extension(ExtendReason reason) {
   return replicas();
 }
 
-Replicas MajorityLease::end() noexcept {
+Replicas MajorityLease::end_and_take_replicas() noexcept {
   state_.store(State::ended);
-  Replicas all;
+  Replicas former_replicas;
   {
     const MutexLock lock(mutex_);
-    all.swap(replicas_);
+    former_replicas.swap(replicas_);
   }
   cancel_repairs();
   stop_watchdog();
-  return all;
+  return former_replicas;
 }
 
 Replicas MajorityLease::begin_release() noexcept {
   was_held_at_release_ = is_held();
-  Replicas all = end();
-  for (auto& replica : all) {
+  Replicas former_replicas = end_and_take_replicas();
+  for (auto& replica : former_replicas) {
     if (was_held_at_release_ && is_replica_held(replica)) {
       replica->set_at_least_end(at_least_end());
     } else if (replica) {
@@ -252,12 +255,12 @@ Replicas MajorityLease::begin_release() noexcept {
       std::exchange(replica, nullptr)->remove_async();
     }
   }
-  return all;
+  return former_replicas;
 }
 
-/// Losing the key at a single server does not make the lease lost. That server is assumed to have
-/// restarted, and a restarted server does not count toward another client's majority until earlier
-/// leases have expired.
+/// The release still succeeds if the key was lost at only one server. That server is assumed to
+/// have restarted, and a restarted server does not count toward another client's majority until
+/// earlier leases have expired.
 Release MajorityLease::end_release(const ReplicaOutcomes& outcomes) noexcept {
   const auto count = [&](Release outcome) { return std::ranges::count(outcomes, outcome); };
   if (!was_held_at_release_ || count(Release::lost) > count(Release::released)) {
@@ -271,7 +274,7 @@ Release MajorityLease::end_release(const ReplicaOutcomes& outcomes) noexcept {
 }
 
 void MajorityLease::remove_async() noexcept {
-  if (!is_inherited()) remove_all_async(end());
+  if (!is_inherited()) remove_all_async(end_and_take_replicas());
 }
 
 }  // namespace memcachedlock::detail

@@ -1,6 +1,7 @@
 // Per-key statistics that this process uses as hints for choosing requests and delays. Different
-// keys may share a KeyStats object, so correctness may depend only on the functions that take an
-// `item` hash, which detect such collisions.
+// keys may share a KeyStats object, so most results may describe another key and must affect only
+// performance. The functions that take an `item_hash` are the exception, because they detect such
+// collisions.
 //
 // A lock's *record* is the value of its memcached item. Clients append *log operations* to it, and
 // *compact* it by rewriting it without the obsolete ones.
@@ -25,12 +26,13 @@ class KeyStats {
   static KeyStats& of_hash(std::size_t key_hash);
 
   void note_hold(std::chrono::microseconds hold);
-  /// Adopts the hold times measured by other clients, so that every process learns from every
-  /// holder.
+  /// Replaces the hold time statistics, usually with those that other clients stored in the lock's
+  /// record, so that this process benefits from their measurements.
   void learn(const HoldStatistics& hold);
   /// Returns the hold time statistics. The release count is 0, because only the record tracks it.
   [[nodiscard]] HoldStatistics hold() const;
-  /// Returns the statistics to write on release to a record that currently contains `before`.
+  /// Returns the statistics to write on release to a record whose statistics are currently
+  /// `before`.
   [[nodiscard]] HoldStatistics hold_stats_after_release(const HoldStatistics& before) const;
   /// Notes that another client holds the lock, with `waiters` entries in its queue.
   void note_contention(std::size_t waiters);
@@ -43,19 +45,20 @@ class KeyStats {
   void end_request();
   /// Returns whether a begin_request() within the last second is still in flight.
   [[nodiscard]] bool has_request_in_flight() const;
-  /// Notes that the memcached item with the hash `item` (RoutedLock::item_hash()) contained a lock,
-  /// rather than unrelated data, when it was last read.
-  void note_record(std::size_t item);
+  /// Notes that the memcached item with the hash `item_hash` (RoutedLock::item_hash()) contained a
+  /// lock record, rather than unrelated data, when it was last read.
+  void note_record(std::size_t item_hash);
   void forget_record();
   /// Returns whether the item held a lock record within the last second. Only then is it safe to
   /// append a log operation without reading first, because the item might belong to another
   /// application.
-  [[nodiscard]] bool is_known_record(std::size_t item) const;
-  /// Notes that the record had room for one more holder with this capacity. Pass 0 if it was full.
-  void note_free_capacity(std::size_t item, Capacity capacity);
-  [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
+  [[nodiscard]] bool is_known_record(std::size_t item_hash) const;
+  /// Notes that the lock had room for one more holder. `capacity` is the lock's maximum number of
+  /// holders, or 0 if it was full.
+  void note_free_capacity(std::size_t item_hash, Capacity capacity);
+  [[nodiscard]] bool had_room_for(std::size_t item_hash, Capacity capacity) const;
   /// Notes how many holders and obsolete log operations the record had when it was last read.
-  void note_record_size(const Record& found);
+  void note_record_size(const Record& record);
   /// Notes that the lock's memcached item is about to expire. The next acquire then backs off for
   /// longer (take_compaction_delay()), so that another client's `cas` can succeed and extend the
   /// item's expiry.
@@ -63,23 +66,23 @@ class KeyStats {
   /// Returns whether the record had at least 8 holders within the last second (see hot_key.hpp).
   [[nodiscard]] bool has_many_holders() const;
   /// Returns how long an acquire should back off before its first request, so that other clients
-  /// can compact a log that is far too long. Usually returns 0. The call resets the hint, so each
-  /// observation causes at most one delay.
+  /// can compact a log that is far too long. Usually returns 0. The call clears the stored log
+  /// length, so each sighting of a long log causes at most one delay.
   [[nodiscard]] std::chrono::microseconds take_compaction_delay();
   /// Notes the server list (LockSpec::list_hash) with which this process last held the lock.
   void note_holder_server_list(std::size_t list_hash);
   [[nodiscard]] bool was_held_with_server_list(std::size_t list_hash) const;
 
  private:
-  std::atomic<std::int64_t> hold_us_{0};
-  std::atomic<std::int64_t> deviation_us_{0};
+  std::atomic<std::int64_t> typical_hold_us_{0};
+  std::atomic<std::int64_t> hold_deviation_us_{0};
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_list_hash_{0};
   // The number of obsolete log operations in the record, divided by the number that is tolerated
   // before the record is compacted.
   std::atomic<std::size_t> obsolete_op_ratio_{0};
   std::atomic<std::int64_t> many_holders_at_ns_{0};
-  std::atomic<std::uint32_t> waiters_{0};
+  std::atomic<std::uint32_t> waiter_count_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
   // Each of these packs a value (the lock's capacity, or a time in milliseconds) together with a
   // hash of the memcached item, so that a key never uses the value of another key that shares this

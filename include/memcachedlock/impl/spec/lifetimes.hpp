@@ -22,14 +22,14 @@ constexpr bool is_short_lease(std::chrono::milliseconds lease) {
 /// `timeout`, so that a stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules
 /// of growing leases").
 std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::milliseconds lease);
-/// Returns the lifetime of an item that has waiters. The item must outlive the lease, so that a
-/// waiter can remove the holder when the lease expires.
+/// Returns the TTL of a lock's memcached item when there may be waiters. The item also stores their
+/// queue, so it must outlive the holder's lease.
 std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
 
 /// Returns the lifetime for a record that is rewritten without a new lease. This preserves the
 /// item's expiry if it is known.
 Lifetime unchanged_lifetime(const Record& record);
-/// Returns max_lifetime() for the longest lease in the record.
+/// Returns an item lifetime that covers the longest lease in the record, plus a safety margin.
 Lifetime longest_lifetime(const Record& record);
 
 /// Returns the lifetime for a record whose only entry is starting a lease. The item lives longer if

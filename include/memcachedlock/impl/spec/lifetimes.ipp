@@ -34,8 +34,8 @@ Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& requ
   const LockSpec& spec = *request.lock;
   const milliseconds lease = request.lease;
   const bool is_uncontended_exclusive = spec.capacity == exclusive && !spec.stats.contended();
-  const milliseconds needed = min_lifetime(spec, lease);
-  return {acquisition_id, lease, is_uncontended_exclusive ? needed : max_lifetime(needed)};
+  const milliseconds min_ttl = min_lifetime(spec, lease);
+  return {acquisition_id, lease, is_uncontended_exclusive ? min_ttl : max_lifetime(min_ttl)};
 }
 
 }  // namespace memcachedlock::detail

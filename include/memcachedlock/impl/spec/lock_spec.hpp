@@ -45,14 +45,15 @@ struct LockSpec {
   enum class Role { whole, replica };
 
   LockSpec(std::shared_ptr<Cluster> the_cluster, Key&& the_key, const LockOptions& the_options,
-           LockType the_type, FirstLease first = {}, Role role = Role::whole)
+           LockType the_type, FirstLease requested_first_lease = {}, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
         options(effective_options(the_options, the_type)),
         type(the_type),
-        first_lease{std::min(first.length, options.timeout),
-                    first.is_provisional && first.length < options.timeout},
-        relies_on_lease(!first.is_provisional),
+        first_lease{
+            std::min(requested_first_lease.length, options.timeout),
+            requested_first_lease.is_provisional && requested_first_lease.length < options.timeout},
+        relies_on_lease(!requested_first_lease.is_provisional),
         is_replica(role == Role::replica),
         list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
@@ -60,9 +61,9 @@ struct LockSpec {
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
   /// Returns the same lock in shared mode.
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
-    LockOptions shared = options;
-    shared.mode = Mode::shared;
-    return std::make_shared<const LockSpec>(cluster, Key(key), shared, type, first_lease);
+    LockOptions shared_options = options;
+    shared_options.mode = Mode::shared;
+    return std::make_shared<const LockSpec>(cluster, Key(key), shared_options, type, first_lease);
   }
 
   /// Returns whether this is a majority lock as a whole, rather than an ordinary lock or one
@@ -86,7 +87,8 @@ struct LockSpec {
         LockType::lock, FirstLease{}, Role::replica);
   }
 
-  /// Returns whether both specs identify the same lock in this process's lookup tables.
+  /// Returns whether both specs have the same memcached key and server list, so that this process
+  /// treats them as the same lock.
   [[nodiscard]] bool is_same_lock(const LockSpec& other) const {
     return this == &other ||
            (key.item() == other.key.item() && cluster->name() == other.cluster->name());
@@ -115,8 +117,8 @@ struct LockSpec {
   [[nodiscard]] bool retries(const std::exception& error) const noexcept {
     return options.on_unavailable == OnUnavailable::retry && is_instance_of<Unavailable>(error);
   }
-  /// Returns whether the error indicates a misconfigured server list. A fail-open lock treats a
-  /// replaced server as an outage instead.
+  /// Returns whether the error indicates a misconfigured server list. For a fail-open lock,
+  /// ServerReplaced does not count, because such a lock handles it like an outage.
   [[nodiscard]] bool is_list_mismatch(const std::exception& error) const noexcept {
     return is_instance_of<ServersDiffer>(error) &&
            !(is_fail_open() && is_instance_of<ServerReplaced>(error));
@@ -143,7 +145,7 @@ struct LockSpec {
   const bool relies_on_lease;
   const bool is_replica;  ///< Whether this is one replica of a majority lock.
   /// The hash of the server list as it was passed to the client. Clients that spell the same list
-  /// differently therefore use different local queues.
+  /// differently therefore do not share an in-process queue of waiting threads.
   const std::size_t list_hash;
   const std::size_t key_hash;  ///< The hash of the memcached item's name.
   KeyStats& stats;
@@ -172,21 +174,21 @@ class RoutedLock {
   /// Returns whether the client's server lists are unchanged since the server was chosen.
   [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
 
-  /// Returns the lease duration that an acquire should write now. A short first lease must leave
-  /// time for the response and for the first renewal, which takes five round trips if it has to
-  /// connect.
+  /// Returns the lease duration that an acquire should write now. A short initial lease is raised
+  /// to at least 16 round trips, because it must leave time for the acquire's response and for the
+  /// first renewal, which takes five round trips if it has to connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->grows()) return spec_->options.timeout;
-    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
-    return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
+    const auto min_lease = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
+    return std::clamp(min_lease, spec_->first_lease.length, spec_->options.timeout);
   }
 
   /// Returns whether the server's latency is a significant part of the typical hold time, and thus
   /// a likely cause of a long queue.
   [[nodiscard]] bool is_slowed_by_server() const {
-    constexpr std::chrono::milliseconds noticeable{5};
+    constexpr std::chrono::milliseconds min_significant_latency{5};
     const Clock::duration round_trip = server_->round_trips().smoothed();
-    return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().typical &&
+    return round_trip >= min_significant_latency && 4 * round_trip >= spec_->stats.hold().typical &&
            !is_skipped();
   }
 
@@ -199,8 +201,8 @@ class RoutedLock {
   }
   /// Returns whether the server's circuit breaker is open for this kind of lock.
   [[nodiscard]] bool is_skipped() const { return server_->breaker().skips(spec_->caller()); }
-  /// Throws if the circuit breaker is open, as a request in LockSpec::breaker_scope() would. Call
-  /// this before locking an entry, because a renewal holds the entry's mutex while it waits for the
+  /// Throws if the server's circuit breaker is open. Call this before locking an entry's mutex in
+  /// order to fail fast, because a renewal may hold that mutex while it waits for the unresponsive
   /// server.
   void throw_if_skipped() const { server_->throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
@@ -246,10 +248,10 @@ class RoutedLock {
   /// at two servers, and this returns the slower one's time, because the lease at one server must
   /// stay valid while the client waits for the other.
   [[nodiscard]] Clock::duration longest_round_trip() const {
-    const Membership& current = spec_->cluster->membership();
-    if (current.next == nullptr) return server_->round_trips().last();
-    return std::max(current.list->server_of(spec_->key).round_trips().last(),
-                    current.next->server_of(spec_->key).round_trips().last());
+    const Membership& current_lists = spec_->cluster->membership();
+    if (current_lists.next == nullptr) return server_->round_trips().last();
+    return std::max(current_lists.list->server_of(spec_->key).round_trips().last(),
+                    current_lists.next->server_of(spec_->key).round_trips().last());
   }
 
   SharedSpec spec_;
@@ -269,8 +271,8 @@ struct LockRequest {
   std::chrono::milliseconds lease = lock.first_lease();
 };
 
-/// A waiter's place in the queue in memcached. The waiter may pass it on to another waiter in this
-/// process.
+/// A waiter's place in the queue in memcached. The waiter may pass this queue position on to
+/// another waiter in this process.
 struct QueueEntry {
   RoutedLock lock;
   std::string acquisition_id;

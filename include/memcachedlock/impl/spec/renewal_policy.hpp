@@ -15,8 +15,8 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how much of its lease a fail-closed lock may already have used up when the acquire
-/// returns. A smaller shortfall is not worth an extra request.
+/// Returns by how much the remaining lease may fall short of the requested duration when an acquire
+/// returns. A shortfall below this is not worth an extra request to extend the lease.
 constexpr std::chrono::milliseconds lease_tolerance(std::chrono::milliseconds lease) {
   return lease / 100;
 }
@@ -31,8 +31,8 @@ constexpr std::chrono::milliseconds lease_tolerance(std::chrono::milliseconds le
 ///     ZLockOptions::first_lease has been set   growing
 ///     any other                                none
 ///
-/// Thread safe. A provisional lease is always fail-open and never is_renewed(). All other
-/// combinations are legal.
+/// Thread safe. A provisional lease always belongs to a fail-open lock without LockOptions::renew.
+/// Apart from that, any flags can be combined with any options.
 class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
@@ -71,26 +71,29 @@ class RenewalPolicy {
   void expose() noexcept;
 
   /// Returns when the lease was acquired.
-  [[nodiscard]] Clock::time_point since() const noexcept { return since_; }
+  [[nodiscard]] Clock::time_point since() const noexcept { return acquired_at_; }
   /// Returns the longest LockOptions::timeout of the objects that have acquired, extended or
   /// resumed the lease.
-  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
+  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return full_length_.load(); }
   void lengthen(std::chrono::milliseconds length) noexcept;
-  /// Returns the duration that a renewal should request now, given the `last` duration granted.
-  [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last) const;
+  /// Returns the duration that a renewal should request now, given the `last_length` duration
+  /// granted.
+  [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last_length) const;
 
   /// Returns whether the application has requested LockOptions::renew.
   [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
-  /// Returns whether the lease needs background renewals, if only to grow to its length().
+  /// Returns whether the lease needs background renewals, either because the application requested
+  /// them or because it started short and must grow to its full length().
   [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec_.grows(); }
   /// Returns the time beyond which the lease is not renewed. This is the end of
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
   /// length().
-  [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
-  /// Recomputes limit() from the current time.
-  void restart_renewal_limit() noexcept { limit_.store(renewal_limit_from_now()); }
-  /// Enables renewal for a reentrant acquire. Has no effect if renewal is already enabled, so the
-  /// first `max_hold` wins. REQUIRES: the lease is not provisional.
+  [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_deadline_.load(); }
+  /// Starts the period during which the lease is renewed (see limit()) over from now.
+  void restart_renewal_limit() noexcept { renewal_deadline_.store(renewal_limit_from_now()); }
+  /// Enables background renewal for up to `max_hold`, because a reentrant acquire has requested it.
+  /// Has no effect if renewal is already enabled, so the first `max_hold` wins. REQUIRES:
+  /// !is_provisional().
   void renew_for(std::chrono::milliseconds max_hold) noexcept;
   /// Enables renewal for one server's part of a majority lock, until the `limit` of the whole lock.
   void renew_until(Clock::time_point limit) noexcept;
@@ -105,14 +108,15 @@ class RenewalPolicy {
   [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockSpec& spec_;
-  const Clock::time_point since_ = Clock::now();
+  const Clock::time_point acquired_at_ = Clock::now();
   // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
-  // be sequentially consistent, because give_up_if_unexposed() relies on their order.
+  // be sequentially consistent, because give_up_if_unexposed() relies on their order when it
+  // releases a lease that no application code has seen.
   std::atomic<unsigned> flags_;
-  std::atomic<std::chrono::milliseconds> length_;
+  std::atomic<std::chrono::milliseconds> full_length_;
   std::atomic<bool> is_renewed_;                     // Never reset to false.
   std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `is_renewed_` is set.
-  std::atomic<Clock::time_point> limit_;
+  std::atomic<Clock::time_point> renewal_deadline_;
 };
 
 }  // namespace memcachedlock::detail

@@ -18,31 +18,32 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
+FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexcept {
   if (options.first_lease.count() > 0) return {options.first_lease};
 
-  // A short lease can expire during a stall. Use one by default only if the call may run unlocked
-  // anyway, as it does in an outage, so that the worst result is a conflict in the store.
+  // A short lease can expire while the process is stalled. Use one by default only if the options
+  // already let the function run without the lock during an outage. The application then relies on
+  // its database to detect conflicting writes, so an early expiry is harmless.
   const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
                                 options.restart_guard == RestartGuard::off;
   const bool relies_on_lease =
-      lease == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
+      visibility == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
   if (!may_run_unlocked || relies_on_lease) return {};
 
   // The first renewal is due after a third of this time, so a typical write finishes without one.
   constexpr milliseconds default_first_lease{400};
-  const bool is_short_already = options.timeout <= std::chrono::seconds(1);
-  return {.length = is_short_already ? options.timeout : default_first_lease,
+  const bool is_timeout_already_short = options.timeout <= std::chrono::seconds(1);
+  return {.length = is_timeout_already_short ? options.timeout : default_first_lease,
           .is_provisional = true};
 }
 
 RenewalPolicy::RenewalPolicy(const LockSpec& spec)
     : spec_(spec),
       flags_(initial_flags(spec)),
-      length_(spec.options.timeout),
+      full_length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
-      limit_(renewal_limit_from_now()) {
+      renewal_deadline_(renewal_limit_from_now()) {
   assert(!is_provisional() || (spec.is_fail_open() && !is_renewed()));
 }
 
@@ -53,9 +54,9 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
-/// An entry can be reused only while no application code has seen its fencing token. A provisional
-/// lease stops being reusable at use_full_length(), which is called when other code is about to
-/// rely on it.
+/// The next thread may take over this lease's entry, including its fencing token, only if no
+/// application code has seen that token. A short initial lease also stops being reusable at
+/// use_full_length(), which is called when other code is about to rely on the lease.
 bool RenewalPolicy::is_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
@@ -69,11 +70,12 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaini
   // need a full `timeout` of protection, so it accepts the lease as it is.
   if (inner.is_fail_open() || inner.grows()) return false;
 
-  // Nested fail-closed locks normally share the outermost lock's lease. However, a fail-open or
-  // growing lease was sized to let others overtake a slow writer, not to protect the work, so it is
-  // extended if too little remains.
-  const bool protects_work = !spec_.is_fail_open() && !spec_.grows();
-  return !protects_work &&
+  // A nested fail-closed lock normally accepts the outermost lock's lease as it is. However, if the
+  // outer lock is fail-open or started with a short lease, its lease is deliberately short so that
+  // other writers can overtake a slow one. That lease must be extended if less remains than the
+  // nested lock's `timeout`.
+  const bool is_lease_sized_for_work = !spec_.is_fail_open() && !spec_.grows();
+  return !is_lease_sized_for_work &&
          remaining < inner.options.timeout - lease_tolerance(inner.options.timeout);
 }
 
@@ -87,19 +89,19 @@ void RenewalPolicy::expose() noexcept {
 // The duration of each renewal
 
 void RenewalPolicy::lengthen(milliseconds length) noexcept {
-  milliseconds before = length_.load();
-  while (before < length && !length_.compare_exchange_weak(before, length)) {
+  milliseconds current_length = full_length_.load();
+  while (current_length < length && !full_length_.compare_exchange_weak(current_length, length)) {
   }
 }
 
 /// A growing lease is renewed to twice its age, so that a long hold survives proportionally long
 /// stalls. The result never decreases, because a renewal must not shorten the lease.
-milliseconds RenewalPolicy::next_length(milliseconds last) const {
+milliseconds RenewalPolicy::next_length(milliseconds last_length) const {
   if (!is_growing()) return length();
   // The manual and tests/model/growth.pml assume this factor.
   constexpr int growth_factor = 2;
-  const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
-  return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last}));
+  const auto age = std::chrono::ceil<milliseconds>(Clock::now() - acquired_at_);
+  return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last_length}));
 }
 
 // The time at which renewals stop
@@ -109,8 +111,8 @@ Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
   if (is_renewed_only_to_grow) return Clock::now() + length();
 
   const milliseconds max_hold = max_hold_.load();
-  const auto time = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
-  return time ? Clock::now() + *time : Clock::time_point::max();
+  const auto max_hold_limit = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
+  return max_hold_limit ? Clock::now() + *max_hold_limit : Clock::time_point::max();
 }
 
 void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
@@ -122,7 +124,7 @@ void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
 
 void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
   assert(spec_.is_replica);
-  limit_.store(limit);
+  renewal_deadline_.store(limit);
   is_renewed_.store(true);
 }
 
