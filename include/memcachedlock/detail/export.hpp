@@ -18,8 +18,8 @@
 // Marks a member of an exported class that only the library itself calls.
 #define MEMCACHEDLOCK_HIDDEN __attribute__((visibility("hidden")))
 
-// Enables unused-variable warnings for classes that look like scope guards but lock nothing on
-// construction.
+// Makes the compiler warn about an unused variable of the class. A lock object locks nothing on
+// construction, so an unused one was probably mistaken for a scope guard.
 #if defined(MEMCACHEDLOCK_NO_UNUSED_WARNINGS)
 #define MEMCACHEDLOCK_WARN_UNUSED
 #else

@@ -16,7 +16,7 @@ inline std::array<std::string, 3> token_names(const std::string& key) {
   return {key, "^1^" + key, "^2^" + key};
 }
 
-/// Returns the key that a name from token_names() belongs to, for use in messages.
+/// Returns the key that a name from token_names() belongs to, such as "job" for "^1^job".
 inline std::string key_of_token(const std::string& name) {
   constexpr std::size_t prefix_size = 3;
   const bool has_prefix = name.size() > prefix_size && name[0] == '^' && name[2] == '^';

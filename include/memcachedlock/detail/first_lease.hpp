@@ -11,8 +11,8 @@ namespace memcachedlock::detail {
 /// extends it while the lock is held (PROTOCOL.md, "Rules of growing leases").
 struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
-  /// Whether the short lease is only an internal optimization. The application did not ask for it
-  /// and no code relies on it, so it must never be exposed to the application.
+  /// Whether the library chose the short lease by itself, as an optimization. The application
+  /// expects a lease of the full `timeout` in that case, so it must never see the short one.
   bool is_provisional = false;
 };
 

@@ -13,13 +13,13 @@
 namespace memcachedlock::detail {
 
 /// A decoded UTF-8 character.
-struct Utf8Code {
+struct DecodedUtf8Char {
   unsigned code = 0;
   std::size_t size = 0;  ///< in bytes, or 0 if the input is not valid UTF-8
 };
 
 /// Decodes the first character of `text`, which must not be empty.
-inline Utf8Code decode_utf8_char(std::string_view text) {
+inline DecodedUtf8Char decode_utf8_char(std::string_view text) {
   const auto byte = [&](std::size_t index) { return static_cast<unsigned char>(text[index]); };
   const unsigned first = byte(0);
   if (first < 0x80) return {first, 1};
@@ -77,7 +77,7 @@ inline std::string escape_invisible(std::string_view text) {
                                                 [](char c) { return c < ' ' || c > '~'; }));
   text.remove_prefix(result.size());
   while (!text.empty()) {
-    const Utf8Code first = decode_utf8_char(text);
+    const DecodedUtf8Char first = decode_utf8_char(text);
     const std::string_view bytes = text.substr(0, std::max<std::size_t>(first.size, 1));
     if (first.size != 0 && is_visible(first.code)) {
       result += bytes;

@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 /// Thrown internally to unwind a try_call() whose lock is held by another owner.
 struct CallSkipped {};
 
-/// Like try_lock_for(), but throws Overloaded as lock() does.
+/// Like try_lock_for(), but throws Overloaded if LockOptions::max_pending rejects the call.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock,
                                                     std::optional<std::chrono::nanoseconds> limit,
                                                     const std::stop_token& stop);
@@ -72,8 +72,9 @@ struct CallLimits {
                    name);
   }
 
-  /// Returns whether `acquire()` got the lock before the deadline. It can succeed too late, because
-  /// a request in flight is not interrupted, and the lock is then released again.
+  /// Calls `acquire()`, and returns whether it got the lock before the deadline. A request in
+  /// flight is not interrupted, so `acquire()` can succeed after the deadline. In that case, this
+  /// function releases the lock and returns false.
   template <class AnyLock, class Acquire>
   [[nodiscard]] bool acquires_in_time(AnyLock& lock, const Acquire& acquire) const {
     if (is_late() || !acquire()) return false;

@@ -38,8 +38,9 @@ auto call_then(Call&& call, Finish&& finish) -> std::invoke_result_t<Call&> {
     try {
       return call();
     } catch (...) {
-      // The guard cannot use std::uncaught_exceptions(), which misses the forced unwinding of an
-      // exiting thread.
+      // `finish()` must not run if `call()` throws. The guard is dismissed here, because its
+      // destructor could not detect every case: std::uncaught_exceptions() misses the forced
+      // unwinding of an exiting thread.
       finish_guard.dismiss();
       throw;
     }

@@ -1,7 +1,8 @@
 // Which exceptions and results of a store mean a conflict.
 //
-// Each template argument of with_zlock() has a ConflictMatcher, whose watch() calls a function and
-// detects that kind of conflict. detect_conflict() nests these calls, one per argument.
+// Each template argument of with_zlock() has a ConflictMatcher, whose call_and_detect() calls a
+// function and detects that kind of conflict. detect_conflict() nests these calls, one per
+// argument.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -29,7 +30,7 @@ struct ExceptionMatcher {
     }
   }
   template <class Call, class OnConflict>
-  static auto watch(const Call& call, const OnConflict& on_conflict)
+  static auto call_and_detect(const Call& call, const OnConflict& on_conflict)
       -> std::invoke_result_t<const Call&> {
     try {
       return call();
@@ -58,7 +59,7 @@ template <auto predicate>
 struct ConflictMatcher<ConflictResult<predicate>> {
   static bool matches_current_exception() { return false; }
   template <class Call, class OnConflict, class Result = std::invoke_result_t<const Call&>>
-  static Result watch(const Call& call, const OnConflict& on_conflict) {
+  static Result call_and_detect(const Call& call, const OnConflict& on_conflict) {
     using ConstResultRef = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
     constexpr bool predicate_takes_result =
         std::is_invocable_v<decltype(predicate), ConstResultRef>;
@@ -80,10 +81,12 @@ struct ConflictMatcher<AnyOf<Expected, Others...>> {
            (ConflictMatcher<Others>::matches_current_exception() || ...);
   }
   template <class Call, class OnConflict>
-  static auto watch(const Call& call, const OnConflict& on_conflict)
+  static auto call_and_detect(const Call& call, const OnConflict& on_conflict)
       -> std::invoke_result_t<const Call&> {
-    return ConflictMatcher<AnyOf<Others...>>::watch(
-        [&]() -> decltype(auto) { return ConflictMatcher<Expected>::watch(call, on_conflict); },
+    return ConflictMatcher<AnyOf<Others...>>::call_and_detect(
+        [&]() -> decltype(auto) {
+          return ConflictMatcher<Expected>::call_and_detect(call, on_conflict);
+        },
         on_conflict);
   }
   using ExceptionToThrow = typename ConflictMatcher<Expected>::ExceptionToThrow;
@@ -112,7 +115,7 @@ template <class... Conflicts, class Call, class OnConflict>
 auto detect_conflict(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
   bool is_conflict_reported = false;  // an exception may match several of the types
-  return ConflictMatcher<AnyOf<Conflicts...>>::watch(call, [&] {
+  return ConflictMatcher<AnyOf<Conflicts...>>::call_and_detect(call, [&] {
     if (!std::exchange(is_conflict_reported, true)) on_conflict();
   });
 }

@@ -21,9 +21,13 @@ struct OuterAttempt;
 
 /// How a call inside an outer transaction waits for a contended lock.
 enum class OuterWait {
-  now,          ///< The call waits, reserves the lock, and throws its conflict exception.
-  later,        ///< The call throws at once, and DeferredWaits::wait() reserves the lock.
-  now_and_run,  ///< The call waits and runs, because the transaction ignored its conflict.
+  /// The call waits, reserves the lock for the retry, and throws its conflict exception.
+  now,
+  /// The call throws its conflict exception at once. DeferredWaits::wait() then waits for the lock.
+  later,
+  /// The call waits and then runs the wrapped function. An earlier call for this lock threw its
+  /// conflict exception, but the transaction caught it, so throwing again would not cause a retry.
+  now_and_run,
 };
 
 /// Records that the transaction will not be retried, so that a conflict leaves no lock reserved.
@@ -32,18 +36,20 @@ MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
 /// Records that the next attempt is a retry of the same transaction.
 MEMCACHEDLOCK_EXPORT void note_retry(DeferredWaits& waits);
-/// Adds the keys of `held` to those that the current attempt has used. Does nothing unless the
-/// thread has exactly one DeferredWaits.
+/// Records that the transaction's current attempt has acquired the keys of `held`, so that
+/// DeferredWaits::wait() can reserve them for a retry. Does nothing if the thread has no
+/// DeferredWaits, or has several, because the lock could then belong to any of their transactions.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
-/// Returns whether an earlier attempt of the transaction has used the key or waited for it, and
-/// this one has not used it yet.
+/// Returns whether an earlier attempt of the transaction acquired the key or waited for it, and the
+/// current attempt has not acquired it yet.
 [[nodiscard]] bool was_key_used_by_earlier_attempt(const LockSpec& spec);
 /// Records that a call has waited and reserved its lock, which means that the transaction will be
 /// retried.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();
-/// Decides whether to defer the wait for `busy` to this thread's DeferredWaits. Throws TimedOut if
-/// the deferred wait before this attempt has already used up the lock's `max_wait`.
-MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation,
+/// Decides whether a call waits for the lock `contended` now, or leaves the wait to this thread's
+/// DeferredWaits, which waits after the transaction has aborted. Throws TimedOut if DeferredWaits
+/// has already waited the lock's whole `max_wait` before this attempt.
+MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
                                           const CallLimits& limits, bool is_last_attempt);
 
 }  // namespace detail

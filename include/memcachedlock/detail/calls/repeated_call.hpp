@@ -21,18 +21,18 @@
 
 namespace memcachedlock::detail {
 
-template <class T, class Part>
-concept HasAllocatorOrContainer = std::is_same_v<typename T::allocator_type, Part> ||
-    std::is_same_v<typename T::container_type, Part>;
+template <class T, class TemplateArg>
+concept HasAllocatorOrContainer = std::is_same_v<typename T::allocator_type, TemplateArg> ||
+    std::is_same_v<typename T::container_type, TemplateArg>;
 
 /// Whether T is a container, a container adapter or a std::optional. Derived classes do not count,
 /// because they may define their own copy constructor.
 template <class T>
 constexpr bool is_container_like = false;
-template <template <class...> class Template, class... Parts>
-inline constexpr bool is_container_like<Template<Parts...>> =
-    ((HasAllocatorOrContainer<Template<Parts...>, Parts> ||
-      std::is_same_v<Template<Parts...>, std::optional<Parts>>) ||
+template <template <class...> class Template, class... TemplateArgs>
+inline constexpr bool is_container_like<Template<TemplateArgs...>> =
+    ((HasAllocatorOrContainer<Template<TemplateArgs...>, TemplateArgs> ||
+      std::is_same_v<Template<TemplateArgs...>, std::optional<TemplateArgs>>) ||
      ...);
 
 /// Returns whether copying a T compiles. std::is_copy_constructible is not enough, because it is
@@ -56,7 +56,8 @@ constexpr bool has_copyable_members(std::index_sequence<index...> /*members*/) {
   }
 }
 
-/// Requires a complete `value_type`, because a handle class may name an incomplete one.
+/// Whether T is a container whose element type is complete, so that is_copyable() can inspect it. A
+/// handle class may declare a `value_type` that is only forward-declared.
 template <class T>
 concept HasCompleteValueType = is_container_like<T> && requires {
   sizeof(typename T::value_type);
@@ -64,17 +65,17 @@ concept HasCompleteValueType = is_container_like<T> && requires {
 
 template <class T, int depth>
 constexpr bool is_copyable() {
-  using Plain = std::remove_const_t<T>;
+  using Unqualified = std::remove_const_t<T>;
   if constexpr (!std::is_copy_constructible_v<T> || std::is_trivially_copy_constructible_v<T> ||
                 depth == 0) {
     return std::is_copy_constructible_v<T>;
-  } else if constexpr (HasCompleteValueType<Plain>) {
+  } else if constexpr (HasCompleteValueType<Unqualified>) {
     return is_copyable<typename T::value_type, depth - 1>();
-  } else if constexpr (requires { std::tuple_size<Plain>::value; }) {
+  } else if constexpr (requires { std::tuple_size<Unqualified>::value; }) {
     // Check only the first elements, because a large std::array would exceed the compiler's limit
     // for fold expressions.
-    constexpr std::size_t size = std::min<std::size_t>(std::tuple_size<Plain>::value, 64);
-    return has_copyable_members<Plain, depth - 1>(std::make_index_sequence<size>());
+    constexpr std::size_t size = std::min<std::size_t>(std::tuple_size<Unqualified>::value, 64);
+    return has_copyable_members<Unqualified, depth - 1>(std::make_index_sequence<size>());
   } else {
     return true;
   }
@@ -106,8 +107,8 @@ concept HasOneSignature = !std::is_class_v<F> || requires {
 
 template <template <class...> class Template, class T>
 constexpr bool is_specialization_of = false;
-template <template <class...> class Template, class... Parts>
-inline constexpr bool is_specialization_of<Template, Template<Parts...>> = true;
+template <template <class...> class Template, class... TemplateArgs>
+inline constexpr bool is_specialization_of<Template, Template<TemplateArgs...>> = true;
 using BindFrontResult = decltype(std::bind_front(std::declval<void (*)(int)>(), 0));
 
 /// The function that F ultimately calls. This unwraps std::ref() and std::bind_front(), whose
@@ -125,8 +126,9 @@ struct Callee<Binder<F, Bound...>> : Callee<F> {
 // bool parameter.
 template <template <bool, class...> class Template, class T>
 constexpr bool is_bind_front_specialization = false;
-template <template <bool, class...> class Template, class... Parts>
-inline constexpr bool is_bind_front_specialization<Template, Template<false, Parts...>> = true;
+template <template <bool, class...> class Template, class... TemplateArgs>
+inline constexpr bool is_bind_front_specialization<Template, Template<false, TemplateArgs...>> =
+    true;
 
 template <template <bool, class...> class Binder, class F, class... Bound>
 requires is_bind_front_specialization<Binder, BindFrontResult>
@@ -136,18 +138,18 @@ struct Callee<Binder<false, F, Bound...>> : Callee<F> {
 
 template <class... Types>
 struct Parameters {
-  /// Whether copying compiles for every by-value parameter for which std::is_copy_constructible is
-  /// true. It does not for a vector of unique_ptr, for example.
-  static constexpr bool copies_compile =
+  /// False if a by-value parameter claims to be copyable (std::is_copy_constructible) although a
+  /// copy would not compile, as with a vector of unique_ptr.
+  static constexpr bool do_all_copies_compile =
       ((std::is_reference_v<Types> || !std::is_copy_constructible_v<Types> ||
         is_copyable<Types>()) &&
        ...);
   /// Whether the argument is an lvalue, a scalar, or of exactly the type of a parameter, so that no
   /// implicit conversion can move from it.
-  template <class Arg, class Plain = std::remove_cvref_t<Arg>>
+  template <class Arg, class Unqualified = std::remove_cvref_t<Arg>>
   static constexpr bool accepts_without_conversion =
-      std::is_lvalue_reference_v<Arg> || std::is_scalar_v<Plain> ||
-      (std::is_same_v<std::remove_cvref_t<Types>, Plain> || ...);
+      std::is_lvalue_reference_v<Arg> || std::is_scalar_v<Unqualified> ||
+      (std::is_same_v<std::remove_cvref_t<Types>, Unqualified> || ...);
 };
 
 // These functions are never defined, because they are used only inside decltype.
@@ -166,10 +168,11 @@ using ParametersOf =
 /// Whether F has a by-value parameter that type traits report as copyable although a copy would not
 /// compile, so that the argument must be moved.
 template <class F>
-concept HasUncopyableValueParameter = !ParametersOf<F>::copies_compile;
+concept HasUncopyableValueParameter = !ParametersOf<F>::do_all_copies_compile;
 
-/// Whether testing F with const arguments is certain to compile. It is if F has a single signature,
-/// or if F wraps a function (as std::bind_front() does) that takes the arguments without a
+/// Whether it is safe to test if F accepts const arguments. For a templated call operator, the test
+/// could instantiate the body and cause a compile error. It is safe if F has a single signature, or
+/// if F only forwards to a function (as std::bind_front() does) that takes the arguments without a
 /// conversion.
 template <class F, class... Args>
 concept CanProbeParameters = HasOneSignature<std::remove_const_t<F>> ||

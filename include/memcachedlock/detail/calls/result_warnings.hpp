@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 /// Reports the warning through the client of `lock`, or to standard error if `lock` is null.
 MEMCACHEDLOCK_EXPORT void warn_of_result(const LockRef* lock, const char* text) noexcept;
 
-/// A pplx::task or a std::execution sender.
+/// Matches a pplx::task or a std::execution sender, whose work may run after it was returned.
 template <class T>
 concept TaskLike = requires(T& task) {
   task.wait();
@@ -29,10 +29,10 @@ concept TaskLike = requires(T& task) {
 /// identifies them.
 template <class T>
 constexpr bool is_deferred_operation() {
-  const std::string_view name = __PRETTY_FUNCTION__;
-  const std::string_view outer = name.substr(0, name.find('<'));
-  return outer.find("asio::") != std::string_view::npos &&
-         outer.find("::deferred_") != std::string_view::npos;
+  const std::string_view signature = __PRETTY_FUNCTION__;
+  const std::string_view before_template_args = signature.substr(0, signature.find('<'));
+  return before_template_args.find("asio::") != std::string_view::npos &&
+         before_template_args.find("::deferred_") != std::string_view::npos;
 }
 
 template <class Result, class AnyLock>

@@ -1,13 +1,14 @@
-// The attempts of one call under a ZLock, for with_zlock() and ZLock::run().
+// Runs a function under a ZLock and retries it after conflicts, for with_zlock() and ZLock::run().
+// An *attempt* is one run of the function.
 //
-// run_inside() is the common case. It acquires the lock once and retries the function until it
+// run_and_retry() is the common case. It acquires the lock once and retries the function until it
 // completes without a conflict. During an outage or a deadlock, the acquire returns without the
 // lock and the function runs anyway. A lost lease is not an error either, because the store
 // protects its own data.
 //
-// run_outside() is for a transaction that the caller has begun. Only the caller can retry that
-// transaction, so the function runs once, and a conflict leaves the lock reserved for the caller's
-// next attempt.
+// run_in_outer_transaction() is for a transaction that the caller has begun. Only the caller can
+// retry that transaction, so the function runs once, and a conflict leaves the lock reserved for
+// the caller's next attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -38,21 +39,22 @@ namespace memcachedlock::detail {
 template <class Body>
 concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wrappable<Body>;
 
-/// Warns that the last attempt of a call still conflicted. Does so only if `first`, the lease of
-/// the first attempt, is still held, because the lock should then have prevented the conflicts.
-MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first,
+/// Warns that the last attempt of a call still conflicted. Does so only if `first_attempt_lease`,
+/// the lease of the first attempt, is still held, because the lock should then have prevented the
+/// conflicts.
+MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first_attempt_lease,
                                                 int attempts) noexcept;
 
 /// Warns that a call is not retried after a conflict because an argument cannot be reused.
-MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition why) noexcept;
+MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept;
 
 /// Keeps the call counted toward LockOptions::max_pending of its keys until the returned pointer is
 /// destroyed. The call can then release and reacquire the lock without being rejected as a new
 /// call.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::shared_ptr<const void> stay_pending(LockRef held);
 
-/// Runs a callable under a ZLock, or under a class that has the same members and befriends
-/// ZLockRun.
+/// Runs a callable under a lock, and retries it after conflicts. `AnyLock` is a ZLock, or a class
+/// that has the same members and befriends ZLockRun.
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
  public:
@@ -65,9 +67,9 @@ class ZLockRun {
     lock.notify(kind, attempt);
   }
 
-  /// Calls `body(lease, is_last)` for each attempt. `check_arguments()` returns whether the
-  /// arguments allow a retry. Both that check and the conversion to `Result` may read application
-  /// data, so they run under the lock.
+  /// Calls `body(lease, is_last_attempt)` for each attempt. `check_arguments()` returns whether the
+  /// call's arguments can be passed again to a retry. Both that check and the conversion to
+  /// `Result` may read application data, so they run under the lock.
   template <class Result, class Body, class CheckArguments>
   Result run(Body& body, const CheckArguments& check_arguments) {
     using BodyResult = std::invoke_result_t<Body&, const Lease&, bool>;
@@ -80,34 +82,36 @@ class ZLockRun {
     detail::warn_if_conflict_is_returned<BodyResult, ConflictErrors...>(lock_);
 
     if (options_.transaction == Transaction::inside)
-      return run_inside<Result>(body, check_arguments);
+      return run_and_retry<Result>(body, check_arguments);
     if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
           "caller's transaction; throw the conflict instead of using a ConflictResult");
     } else {
-      return run_outside<Result>(body);
+      return run_in_outer_transaction<Result>(body);
     }
   }
 
  private:
   template <class Result, class Body, class CheckArguments>
-  Result run_inside(Body& body, const CheckArguments& check_arguments) {
+  Result run_and_retry(Body& body, const CheckArguments& check_arguments) {
     limits_.acquire(lock_, options_.max_wait);
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
-    const Lease first = lock_.lease();
+    const Lease first_attempt_lease = lock_.lease();
     const Repetition repetition =
         options_.max_attempts > 1 ? check_arguments() : Repetition::possible;
 
     for (int attempt = 1;; ++attempt) {
-      const bool is_last = attempt == options_.max_attempts || repetition != Repetition::possible;
-      const Lease lease = attempt == 1 ? first : lock_.lease();
-      const auto call = [&]() -> decltype(auto) { return body(lease, is_last); };
+      const bool is_last_attempt =
+          attempt == options_.max_attempts || repetition != Repetition::possible;
+      const Lease lease = attempt == 1 ? first_attempt_lease : lock_.lease();
+      const auto call = [&]() -> decltype(auto) { return body(lease, is_last_attempt); };
       const auto on_conflict = [&] {
         lock_.notify(EventKind::conflict, attempt);
-        if (!is_last) throw Retry();
-        repetition == Repetition::possible ? detail::warn_of_last_conflict(lock_, first, attempt)
-                                           : detail::warn_of_no_retry(lock_, repetition);
+        if (!is_last_attempt) throw Retry();
+        repetition == Repetition::possible
+            ? detail::warn_of_last_conflict(lock_, first_attempt_lease, attempt)
+            : detail::warn_of_no_retry(lock_, repetition);
       };
 
       try {
@@ -125,7 +129,7 @@ class ZLockRun {
   }
 
   template <class Result, class Body>
-  Result run_outside(Body& body) {
+  Result run_in_outer_transaction(Body& body) {
     using ExceptionToThrow =
         typename detail::ConflictMatcher<AnyOf<ConflictErrors...>>::ExceptionToThrow;
     if constexpr (!ConstructibleConflict<ExceptionToThrow>) {
@@ -152,7 +156,7 @@ class ZLockRun {
       hand_to_transaction(lock_.defer_release());
     };
     const auto call = [&]() -> Result {
-      return static_cast<Result>(body(lock_.lease(), /*last=*/true));
+      return static_cast<Result>(body(lock_.lease(), /*is_last_attempt=*/true));
     };
     const auto on_conflict = [&] {
       if (!held.owns_lock()) return;  // the lock was handed over to the transaction
@@ -188,8 +192,8 @@ class ZLockRun {
     limits_.acquire(lock_, options_.max_wait);
     if (wait == OuterWait::now_and_run) return AfterAcquire::run;
 
-    // If the wait ended without the lock, run the function anyway, because a retry would run into
-    // the same deadlock or outage.
+    // A fail-open acquire returns without the lock after a deadlock or during an outage. Run the
+    // function anyway in that case, because a retry of the transaction would end the same way.
     if (!lock_.owns_lock()) return AfterAcquire::run;
     lock_.reserve();
     note_outer_reservation();
@@ -205,7 +209,7 @@ class ZLockRun {
       return;  // Continue with the old lease, since the store protects its data in any case.
     }
 
-    const auto pending_place = detail::stay_pending(lock_);
+    const auto max_pending_registration = detail::stay_pending(lock_);
     held.unlock();
     // The function has already started, so the call's deadline and `skip_if_held` no longer apply.
     lock_.lock(limits_.stop);

@@ -63,10 +63,11 @@ class PendingAsioOperation {
   virtual void cancel_in_child() = 0;
 };
 
-/// An Asio service that tracks the pending operations of an execution context and abandons them at
-/// shutdown. Shutdown waits for background threads that are still posting a completion, because the
-/// completion may destroy the context immediately. It also waits for the threads that run handlers,
-/// unless one of those threads is destroying the context.
+/// An Asio service that tracks the pending lock operations of an execution context, and abandons
+/// them when the context shuts down. Shutdown waits for any background thread that is still inside
+/// post(), because the posted handler may run and destroy the context before post() has returned.
+/// It also waits for the threads that run_in_thread() started for handlers, unless one of those
+/// threads is itself destroying the context.
 class AsioOperations : public boost::asio::execution_context::service {
  public:
   using key_type = AsioOperations;
@@ -74,7 +75,8 @@ class AsioOperations : public boost::asio::execution_context::service {
 
   struct HandlerThread {
     std::thread::id id;
-    std::shared_ptr<void> work;  // a work guard of the context
+    // A work guard, which keeps the context's run() from returning while the handler runs.
+    std::shared_ptr<void> work;
 
     static bool is_current(const HandlerThread& item) {
       return item.id == std::this_thread::get_id();
@@ -85,16 +87,16 @@ class AsioOperations : public boost::asio::execution_context::service {
     std::mutex mutex;
     std::condition_variable thread_finished;
     // The number of background threads that are posting a completion to this context.
-    int posting_threads = 0;
-    bool closed = false;
+    int posting_thread_count = 0;
+    bool is_shut_down = false;
     std::set<std::shared_ptr<PendingAsioOperation>> pending;
-    std::list<HandlerThread> threads;
+    std::list<HandlerThread> handler_threads;
 
     /// Returns false if the context has shut down.
     bool add(std::shared_ptr<PendingAsioOperation> operation) {
       const std::lock_guard lock(mutex);
-      if (!closed) pending.insert(std::move(operation));
-      return !closed;
+      if (!is_shut_down) pending.insert(std::move(operation));
+      return !is_shut_down;
     }
     void remove(const std::shared_ptr<PendingAsioOperation>& operation) {
       const std::lock_guard lock(mutex);
@@ -115,22 +117,22 @@ class AsioOperations : public boost::asio::execution_context::service {
   template <class Executor>
   static std::shared_ptr<State> state_of(const Executor& executor) {
     if constexpr (!boost::asio::execution::is_executor<Executor>::value) {
-      return of_context(executor.context());
+      return state_of_context(executor.context());
     } else if constexpr (has_context<Executor>) {
-      return of_context(boost::asio::query(executor, boost::asio::execution::context));
+      return state_of_context(boost::asio::query(executor, boost::asio::execution::context));
     } else {
       return nullptr;
     }
   }
 
  private:
-  static std::shared_ptr<State> of_context(boost::asio::execution_context& context) {
+  static std::shared_ptr<State> state_of_context(boost::asio::execution_context& context) {
     return boost::asio::use_service<AsioOperations>(context).state_;
   }
 
   void shutdown() override {
     std::unique_lock lock(state_->mutex);
-    state_->closed = true;
+    state_->is_shut_down = true;
     for (const auto& item : state_->pending) item->forsake();
     while (!state_->pending.empty()) {
       const auto next = state_->pending.extract(state_->pending.begin());
@@ -138,22 +140,23 @@ class AsioOperations : public boost::asio::execution_context::service {
       next.value()->abandon();
       lock.lock();
     }
-    state_->thread_finished.wait(lock, [this] { return state_->posting_threads == 0; });
-    if (std::ranges::any_of(state_->threads, HandlerThread::is_current)) state_->threads.clear();
-    state_->thread_finished.wait(lock, [this] { return state_->threads.empty(); });
+    state_->thread_finished.wait(lock, [this] { return state_->posting_thread_count == 0; });
+    if (std::ranges::any_of(state_->handler_threads, HandlerThread::is_current))
+      state_->handler_threads.clear();
+    state_->thread_finished.wait(lock, [this] { return state_->handler_threads.empty(); });
   }
 
   void notify_fork(boost::asio::execution_context::fork_event event) override {
     if (event == boost::asio::execution_context::fork_prepare) {
       std::unique_lock lock(state_->mutex);
-      state_->thread_finished.wait(lock, [this] { return state_->posting_threads == 0; });
+      state_->thread_finished.wait(lock, [this] { return state_->posting_thread_count == 0; });
       lock.release();
       return;
     }
     const auto pending = state_->pending;
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
-    state_->threads.clear();
+    state_->handler_threads.clear();
     for (const auto& item : pending) item->cancel_in_child();
   }
 
@@ -166,10 +169,12 @@ inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system
 template <class T, class Allocator>
 inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
 
-/// Whether the handler may run outside the event loop: it comes from use_future or is explicitly
-/// bound to the system_executor, possibly inside other binders. Checking the handler's associated
-/// executor is not enough. An intermediate handler of a composed operation reports the executor of
-/// the final handler, but may still use data that belongs to the event loop.
+/// Whether the handler may run outside the event loop. That is the case if it comes from
+/// use_future, or is explicitly bound to the system_executor, possibly inside other binders.
+///
+/// The trait inspects the handler's type instead of its associated executor. In a composed
+/// operation, an intermediate handler reports the executor of the final handler, such as that of
+/// use_future, although it may itself use data that only the event loop may touch.
 template <class Handler>
 inline constexpr bool can_run_outside_loop = requires(Handler& handler) {
   handler.get_future();
@@ -200,9 +205,9 @@ class AsioOperation final
                 Results... results_on_error)
       : lock_(lock),
         results_on_error_(results_on_error...),
-        caller_(std::make_unique<Caller>(std::move(handler), executor)),
+        handler_and_work_(std::make_unique<HandlerAndWork>(std::move(handler), executor)),
         loop_context_(AsioOperations::state_of(executor)),
-        handler_context_(own_context_of(caller_->handler_work.get_executor())),
+        handler_context_(separate_handler_context(handler_and_work_->handler_work.get_executor())),
         handler_signal_mask_(handler_signal_mask(executor)) {}
 
   /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
@@ -217,12 +222,13 @@ class AsioOperation final
         self->complete(std::move(error), static_cast<Results>(result)...);
       };
       operation_ = std::make_shared<Async>(lock_, arguments..., done);
-      auto slot = boost::asio::get_associated_cancellation_slot(caller_->handler);
+      auto slot = boost::asio::get_associated_cancellation_slot(handler_and_work_->handler);
       if (slot.is_connected()) {
-        slot.assign([weak = std::weak_ptr(operation_)](boost::asio::cancellation_type kind) {
-          const auto operation = weak.lock();
-          if (operation && kind != boost::asio::cancellation_type::none) operation->cancel();
-        });
+        slot.assign(
+            [weak_operation = std::weak_ptr(operation_)](boost::asio::cancellation_type kind) {
+              const auto operation = weak_operation.lock();
+              if (operation && kind != boost::asio::cancellation_type::none) operation->cancel();
+            });
       }
       operation_->start();
     } catch (...) {
@@ -239,16 +245,16 @@ class AsioOperation final
 
   void abandon() noexcept override {
     if (operation_) operation_->abandon();
-    (void)take_caller();
+    (void)take_handler_and_work();
   }
 
   void cancel_in_child() override {
     const Key key({}, {}, lock_.key());
-    const Cancelled forked(
+    const Cancelled fork_error(
         "the operation on \"" + key.text() +
             "\" was cancelled: the process forked, and the operation belongs to the parent",
         key.text(), lock_.server());
-    complete_with_error(std::make_exception_ptr(forked));
+    complete_with_error(std::make_exception_ptr(fork_error));
   }
 
  private:
@@ -258,8 +264,8 @@ class AsioOperation final
   /// The handler and the work guards, which refer to the application's execution contexts. They are
   /// moved out on completion, because the background thread may keep the AsioOperation alive after
   /// those contexts are destroyed.
-  struct Caller {
-    Caller(Handler&& user_handler, const Executor& executor)
+  struct HandlerAndWork {
+    HandlerAndWork(Handler&& user_handler, const Executor& executor)
         : handler(std::move(user_handler)),
           loop_work(std::make_shared<LoopWork>(executor)),
           handler_work(boost::asio::get_associated_executor(handler, executor)) {}
@@ -292,26 +298,28 @@ class AsioOperation final
     return mask;
   }
 
-  static constexpr bool may_have_own_context =
+  static constexpr bool may_have_separate_context =
       AsioOperations::has_context<HandlerExecutor> && !runs_anywhere<HandlerExecutor>;
 
-  /// Returns the state of the executor's context, or null if it has none or shares the loop's.
-  std::shared_ptr<AsioOperations::State> own_context_of(const HandlerExecutor& executor) const {
-    const auto context = may_have_own_context ? AsioOperations::state_of(executor) : nullptr;
+  /// Returns the AsioOperations state of the handler's execution context. Returns null if the
+  /// handler has no context, or if that context is the event loop's.
+  std::shared_ptr<AsioOperations::State> separate_handler_context(
+      const HandlerExecutor& executor) const {
+    const auto context = may_have_separate_context ? AsioOperations::state_of(executor) : nullptr;
     return context != loop_context_ ? context : nullptr;
   }
 
-  /// Locks the mutexes of the loop's context and of the handler's, if it has its own, and calls
-  /// `change` with the list of those contexts.
-  template <class Change>
-  auto with_contexts(const Change& change) {
+  /// Calls `function` with the AsioOperations state of the event loop's context and, if it is a
+  /// different one, of the handler's context. Holds their mutexes during the call.
+  template <class Function>
+  auto with_contexts_locked(const Function& function) {
     using Contexts = std::initializer_list<AsioOperations::State*>;
     if (!handler_context_) {
       const std::lock_guard lock(loop_context_->mutex);
-      return change(Contexts{loop_context_.get()});
+      return function(Contexts{loop_context_.get()});
     }
     const std::scoped_lock lock(loop_context_->mutex, handler_context_->mutex);
-    return change(Contexts{loop_context_.get(), handler_context_.get()});
+    return function(Contexts{loop_context_.get(), handler_context_.get()});
   }
 
   void complete_with_error(const std::exception_ptr& error) {
@@ -341,31 +349,33 @@ class AsioOperation final
   void post(Completion completion) {
     if constexpr (may_run_in_new_thread) {
       if (handler_signal_mask_) return run_in_thread(std::move(completion), *handler_signal_mask_);
-    } else if constexpr (may_have_own_context) {
+    } else if constexpr (may_have_separate_context) {
       if (handler_context_) return post_to_handler(std::move(completion));
     }
-    boost::asio::post(caller_->loop_work->get_executor(), std::move(completion));
+    boost::asio::post(handler_and_work_->loop_work->get_executor(), std::move(completion));
   }
 
-  /// Runs the completion in a new thread. The system_executor's thread pool is not used, because a
-  /// forked child does not have it. A work guard keeps the loop running until the handler returns.
-  /// The loop's state owns that guard, because the handler may destroy the loop.
+  /// Runs the completion in a new thread. The system_executor's thread pool is not used, because
+  /// its threads do not exist in a forked child. A work guard keeps the event loop running until
+  /// the handler returns. The guard is stored in the loop's AsioOperations state instead of the new
+  /// thread, because the handler may destroy the loop, and the guard must not outlive it.
   template <class Completion>
   void run_in_thread(Completion completion, const sigset_t& mask) {
     using HandlerThread = AsioOperations::HandlerThread;
     // Allocate the list node first, because nothing may throw once the thread is running.
-    std::list<HandlerThread> entry(1);
-    // The new thread blocks on this mutex in take_caller() until it has been registered below.
+    std::list<HandlerThread> thread_node(1);
+    // The new thread blocks on this mutex in take_handler_and_work() until it has been registered
+    // below.
     const std::lock_guard lock(loop_context_->mutex);
     std::thread thread([loop = loop_context_, run = std::move(completion), mask] {
       pthread_sigmask(SIG_SETMASK, &mask, nullptr);
       run();
       const std::lock_guard exit_lock(loop->mutex);
-      loop->threads.remove_if(HandlerThread::is_current);
+      loop->handler_threads.remove_if(HandlerThread::is_current);
       loop->thread_finished.notify_all();
     });
-    entry.front() = {.id = thread.get_id(), .work = std::move(caller_->loop_work)};
-    loop_context_->threads.splice(loop_context_->threads.end(), entry);
+    thread_node.front() = {.id = thread.get_id(), .work = std::move(handler_and_work_->loop_work)};
+    loop_context_->handler_threads.splice(loop_context_->handler_threads.end(), thread_node);
     thread.detach();
   }
 
@@ -373,32 +383,34 @@ class AsioOperation final
   /// here, because the loop may be destroyed before the handler runs.
   template <class Completion>
   void post_to_handler(Completion completion) {
-    auto loop_work = std::move(caller_->loop_work);
+    auto loop_work = std::move(handler_and_work_->loop_work);
     try {
-      boost::asio::post(caller_->handler_work.get_executor(), std::move(completion));
+      boost::asio::post(handler_and_work_->handler_work.get_executor(), std::move(completion));
     } catch (...) {
-      caller_->loop_work = std::move(loop_work);
+      handler_and_work_->loop_work = std::move(loop_work);
       throw;
     }
     loop_context_->remove(this->shared_from_this());
   }
 
-  /// Keeps the contexts from shutting down until end_posting(). Returns false if the completion was
-  /// already posted, the operation was abandoned, or a context has shut down.
+  /// Registers this thread as posting a completion, which makes the execution contexts delay their
+  /// shutdown until end_posting(). Returns false if the completion was already posted, the
+  /// operation was abandoned, or a context has shut down.
   bool begin_posting() {
-    return with_contexts([this](auto contexts) {
-      const auto is_closed = [](const auto* context) { return context->closed; };
-      if (posted_ || is_caller_taken_ || std::ranges::any_of(contexts, is_closed)) return false;
-      for (auto* context : contexts) ++context->posting_threads;
+    return with_contexts_locked([this](auto contexts) {
+      const auto is_closed = [](const auto* context) { return context->is_shut_down; };
+      if (is_completion_posted_ || is_handler_taken_ || std::ranges::any_of(contexts, is_closed))
+        return false;
+      for (auto* context : contexts) ++context->posting_thread_count;
       return true;
     });
   }
 
-  void end_posting(bool posted) {
-    with_contexts([&](auto contexts) {
-      posted_ = posted;
+  void end_posting(bool was_posted) {
+    with_contexts_locked([&](auto contexts) {
+      is_completion_posted_ = was_posted;
       for (auto* context : contexts) {
-        --context->posting_threads;
+        --context->posting_thread_count;
         context->thread_finished.notify_all();
       }
     });
@@ -406,45 +418,50 @@ class AsioOperation final
 
   /// Unregisters the operation and moves out its handler and work guards. Returns null if the
   /// operation was already completed or abandoned.
-  std::unique_ptr<Caller> take_caller() {
-    if (is_caller_taken_.exchange(true)) return nullptr;
+  std::unique_ptr<HandlerAndWork> take_handler_and_work() {
+    if (is_handler_taken_.exchange(true)) return nullptr;
     const auto self = this->shared_from_this();
     loop_context_->remove(self);
     if (handler_context_) handler_context_->remove(self);
-    return std::move(caller_);
+    return std::move(handler_and_work_);
   }
 
-  static bool is_on_handlers_executor(const Caller& caller) {
-    if (!caller.loop_work) return true;
+  static bool is_on_handlers_executor(const HandlerAndWork& handler_and_work) {
+    if (!handler_and_work.loop_work) return true;
     if constexpr (std::same_as<HandlerExecutor, Executor>) {
-      return caller.handler_work.get_executor() == caller.loop_work->get_executor();
+      return handler_and_work.handler_work.get_executor() ==
+             handler_and_work.loop_work->get_executor();
     }
     return false;
   }
 
   void invoke_handler(Results... results) {
-    auto caller = take_caller();
-    if (!caller) return;
-    auto completion = [handler = std::move(caller->handler), error = std::exchange(error_, nullptr),
+    auto handler_and_work = take_handler_and_work();
+    if (!handler_and_work) return;
+    auto completion = [handler = std::move(handler_and_work->handler),
+                       error = std::exchange(error_, nullptr),
                        results...]() mutable { std::move(handler)(std::move(error), results...); };
-    if (is_on_handlers_executor(*caller)) {
-      caller.reset();  // the completion may destroy the context
+    if (is_on_handlers_executor(*handler_and_work)) {
+      handler_and_work.reset();  // the completion may destroy the context
       return completion();
     }
-    boost::asio::dispatch(caller->handler_work.get_executor(), std::move(completion));
+    boost::asio::dispatch(handler_and_work->handler_work.get_executor(), std::move(completion));
   }
 
   const LockRef lock_;  // the lock object must outlive the operation
   const std::tuple<Results...> results_on_error_;
-  std::unique_ptr<Caller> caller_;
-  std::atomic<bool> is_caller_taken_ = false;  // whether take_caller() has moved `caller_` out
-  // The operation is abandoned when either of these contexts shuts down.
+  std::unique_ptr<HandlerAndWork> handler_and_work_;
+  // Whether take_handler_and_work() has moved `handler_and_work_` out.
+  std::atomic<bool> is_handler_taken_ = false;
+  // The operation is abandoned when `loop_context_` or `handler_context_` shuts down.
   const std::shared_ptr<AsioOperations::State> loop_context_;
-  const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
-  const std::optional<sigset_t> handler_signal_mask_;             // see handler_signal_mask()
+  // Null unless the handler has an execution context other than the event loop's.
+  const std::shared_ptr<AsioOperations::State> handler_context_;
+  // Set only if the handler will run in a new thread, which then gets this signal mask.
+  const std::optional<sigset_t> handler_signal_mask_;
   // Whether the completion was posted. If the process forks afterward, this keeps the child from
   // posting it a second time. Guarded by the loop's mutex.
-  bool posted_ = false;
+  bool is_completion_posted_ = false;
   std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
 };
@@ -464,11 +481,11 @@ class AsioInitiation {
 
   template <class Handler, class... Arguments>
   void operator()(Handler handler, const Arguments&... arguments) const {
-    const auto make = [&](Results... results_on_error) {
+    const auto make_operation = [&](Results... results_on_error) {
       return std::make_shared<AsioOperation<Handler, Executor, Results...>>(
           std::move(handler), executor_, lock_, results_on_error...);
     };
-    std::apply(make, results_on_error_)->template begin<Async>(arguments...);
+    std::apply(make_operation, results_on_error_)->template begin<Async>(arguments...);
   }
 
  private:
@@ -498,9 +515,10 @@ constexpr bool is_yield_context() {
   }
 }
 
-/// Returns `start(token)`, for an operation that completes with a std::exception_ptr. Some versions
-/// of yield_context rethrow that pointer even if it is null, so the overload for yield_context
-/// receives the result through as_tuple() and rethrows only a real error.
+/// Starts an operation by calling `start(token)`, and returns the result. The operation passes a
+/// std::exception_ptr to its handler, and some versions of yield_context rethrow that pointer even
+/// if it is null. The overload for yield_context therefore receives the pointer as a value, through
+/// as_tuple(), and rethrows it only if it is not null.
 template <class Token, class Start>
 auto start_with_token(Token&& token, const Start& start) {
   return start(std::forward<Token>(token));

@@ -47,9 +47,9 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
 /// Acquires a lock. Waits in the same queues as the threads of the process.
 class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
  public:
-  /// The completion callback, which runs in a background thread and receives an error or whether
-  /// the lock is held. If it throws, it is called again with a null error, so it must save the
-  /// error from the first call.
+  /// The completion callback, which runs in a background thread. It receives either an error, or
+  /// whether the lock was acquired. If the callback throws, it is called again, but with a null
+  /// error, so it must save the error from the first call.
   using Done = std::function<void(std::exception_ptr, bool)>;
 
   /// Without `limit`, waits as long as lock() would. If LockOptions::owner is
@@ -63,7 +63,8 @@ class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
 /// Releases a lock, as release() does.
 class MEMCACHEDLOCK_EXPORT AsyncRelease : public AsyncOperation {
  public:
-  /// Called as AsyncAcquire::Done is, with an error or the outcome.
+  /// The completion callback, which receives an error or the result of the release. The rules of
+  /// AsyncAcquire::Done apply.
   using Done = std::function<void(std::exception_ptr, Release)>;
 
   AsyncRelease(LockRef lock, Done done);
@@ -74,7 +75,8 @@ class MEMCACHEDLOCK_EXPORT AsyncRelease : public AsyncOperation {
 /// Extends a lease, as extend() does.
 class MEMCACHEDLOCK_EXPORT AsyncExtend : public AsyncOperation {
  public:
-  /// Called as AsyncAcquire::Done is, with an error, or with whether the lease was extended.
+  /// The completion callback, which receives an error or whether the lease was extended. The rules
+  /// of AsyncAcquire::Done apply.
   using Done = std::function<void(std::exception_ptr, bool)>;
 
   AsyncExtend(LockRef lock, Done done);

@@ -11,10 +11,16 @@
 //
 // A writer with a lease is rejected if its lock row has a higher token. It is also rejected if a
 // writer without a lease has passed a higher token, because that token may be from the same lock.
-// To remember such tokens, a writer with a lease stores the key row as the string `BELOW+FLOOR`.
-// FLOOR is the highest token that was passed without a lease, if any. BELOW is the highest token
-// minus one, so the string sorts just before the highest token, and writers without a lease get the
-// same result as if they compared with that token.
+// The key row must therefore remember two tokens, and a writer with a lease stores both in one
+// string:
+//
+//   <highest token minus one>+<highest token that was passed without a lease, if any>
+//
+// For example, with tokens shortened to one digit, a writer without a lease passes token 5, and the
+// key row becomes "5". A writer with a lease then passes token 8, and the row becomes "7+5". That
+// string sorts between "7" and "8", so a writer without a lease, which compares its token with the
+// whole string, needs at least 8. A writer with a lease compares with the part after the "+", and
+// needs at least 5.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -46,8 +52,9 @@ inline std::string fence_table_name(const FenceOptions& options) {
   return quoted + "\".memcachedlock_fence";
 }
 
-/// Checks and stores tokens with upserts only. A SELECT would take a predicate lock in a
-/// SERIALIZABLE transaction, and so conflict with the holders of other keys.
+/// Checks and stores fencing tokens. It uses only upserts, because a SELECT in a SERIALIZABLE
+/// transaction would take a predicate lock, which conflicts with transactions that write the rows
+/// of other keys.
 ///
 /// `Database` must provide:
 /// - `change(sql, row, texts...)`, which runs a statement, and returns whether it changed a row;
@@ -64,12 +71,12 @@ class FenceTable {
              const Lease* lease = nullptr) const {
     if (!token) return;
     if (token == FencingToken::refused()) throw_held_by_other_thread(key);
-    for (const std::string& row : rows_of_key(key)) {
-      const bool is_stored =
-          lease != nullptr ? store_unless_below_floor(row, token) : store_unless_stale(row, token);
+    for (const std::string& row : row_names_for_key(key)) {
+      const bool is_stored = lease != nullptr ? store_leased_token_in_key_row(row, token)
+                                              : store_unless_stale(row, token);
       if (!is_stored) throw_stale_token(key, token, other_lock_advice);
     }
-    if (lease != nullptr && !store_unless_stale(row_of_lock(key, lease->key_space()), token))
+    if (lease != nullptr && !store_unless_stale(row_name_for_lock(key, lease->key_space()), token))
       throw_stale_token(key, token, "");
   }
 
@@ -80,19 +87,20 @@ class FenceTable {
   template <class Keys>
   void fence_some(const Keys& keys, const Lease& lease) const {
     // Write the rows in sorted order, so that concurrent transactions cannot deadlock.
-    std::set<std::string> sorted;
-    for (const auto& key : keys) sorted.emplace(std::string_view(key));
-    for (const std::string& key : sorted) fence(key, lease.fencing_token(key), &lease);
+    std::set<std::string> sorted_keys;
+    for (const auto& key : keys) sorted_keys.emplace(std::string_view(key));
+    for (const std::string& key : sorted_keys) fence(key, lease.fencing_token(key), &lease);
   }
 
   void reset(const std::string& key) const {
-    const std::string remove = "DELETE FROM " + table_ + " WHERE ";
-    const std::string row_sql = Database::row_parameter;
-    const std::string by_name = remove + "key = " + row_sql;
-    const std::string by_prefix = remove + "substr(key, 1, length(" + row_sql + ")) = " + row_sql;
+    const std::string delete_where = "DELETE FROM " + table_ + " WHERE ";
+    const std::string row_placeholder = Database::row_parameter;
+    const std::string delete_by_name = delete_where + "key = " + row_placeholder;
+    const std::string delete_by_prefix =
+        delete_where + "substr(key, 1, length(" + row_placeholder + ")) = " + row_placeholder;
     for (const std::string& name : token_names(key)) {
-      for (const std::string& row : rows_of_key(name)) database_.change(by_name, row);
-      database_.change(by_prefix, row_of_lock(name, {}));
+      for (const std::string& row : row_names_for_key(name)) database_.change(delete_by_name, row);
+      database_.change(delete_by_prefix, row_name_for_lock(name, {}));
     }
   }
 
@@ -106,34 +114,36 @@ class FenceTable {
 
   /// Stores the token and returns true, unless the row has a higher one.
   [[nodiscard]] bool store_unless_stale(const std::string& row, const FencingToken& token) const {
-    return database_.change(upsert("excluded.token WHERE kept.token <= excluded.token"), row,
+    return database_.change(upsert_sql("excluded.token WHERE kept.token <= excluded.token"), row,
                             token.to_string());
   }
 
-  /// Updates a key row for a writer that passed its lease. The row has the form `BELOW+FLOOR`: the
-  /// highest token minus one, then the highest token that was passed without a lease. Returns false
-  /// if FLOOR is higher than `token`. If the row holds a plain token (33 characters), that token
-  /// becomes FLOOR.
-  [[nodiscard]] bool store_unless_below_floor(const std::string& row,
-                                              const FencingToken& token) const {
-    const std::string floor =
+  /// Stores the token of a writer that passed its lease in the key's row, as `<highest token minus
+  /// one>+<highest token passed without a lease>` (see the example at the top of this file).
+  /// Returns false if a writer without a lease has passed a higher token. A row of just 33
+  /// characters is a single token from such a writer.
+  [[nodiscard]] bool store_leased_token_in_key_row(const std::string& row,
+                                                   const FencingToken& token) const {
+    const std::string leaseless_token_sql =
         "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
-    const FencingToken below{token.epoch - (token.sequence == 0 ? 1 : 0), token.sequence - 1};
-    return database_.change(upsert("CASE WHEN kept.token > $3 THEN kept.token"
-                                   " ELSE excluded.token || " +
-                                   floor + " END WHERE " + floor + " <= $3"),
-                            row, below.to_string() + "+", token.to_string());
+    const FencingToken token_minus_one{token.epoch - (token.sequence == 0 ? 1 : 0),
+                                       token.sequence - 1};
+    return database_.change(
+        upsert_sql("CASE WHEN kept.token > $3 THEN kept.token"
+                   " ELSE excluded.token || " +
+                   leaseless_token_sql + " END WHERE " + leaseless_token_sql + " <= $3"),
+        row, token_minus_one.to_string() + "+", token.to_string());
   }
 
-  [[nodiscard]] std::string upsert(const std::string& update) const {
+  [[nodiscard]] std::string upsert_sql(const std::string& new_token_sql) const {
     return "INSERT INTO " + table_ + " AS kept (key, token) VALUES (" + Database::row_parameter +
-           ", $2) ON CONFLICT (key) DO UPDATE SET token = " + update;
+           ", $2) ON CONFLICT (key) DO UPDATE SET token = " + new_token_sql;
   }
 
-  /// Returns the names of the key rows to check. The current name is database_key(). Early versions
-  /// of the library use the unescaped key, so that row is checked too, unless its name could
-  /// collide with the current row name of another key or lock.
-  [[nodiscard]] std::vector<std::string> rows_of_key(const std::string& key) const {
+  /// Returns the names of the rows that store the token of `key`. This version of the library names
+  /// the row database_key(key), which escapes special characters. Early versions use the unescaped
+  /// key, so that row is included too, unless its name could equal the escaped name of another row.
+  [[nodiscard]] std::vector<std::string> row_names_for_key(const std::string& key) const {
     std::vector<std::string> rows{database_key(key)};
     if (rows.front() == key || !is_utf8(key) || key.find('\0') != std::string::npos) return rows;
     const bool is_printable =
@@ -144,7 +154,7 @@ class FenceTable {
     return rows;
   }
 
-  static std::string row_of_lock(const std::string& key, const std::string& key_space) {
+  static std::string row_name_for_lock(const std::string& key, const std::string& key_space) {
     return lock_row_prefix + database_key(key) + "\\in:" + escape_to_ascii(key_space);
   }
 

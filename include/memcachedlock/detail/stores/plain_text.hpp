@@ -34,8 +34,9 @@ inline std::string database_key(std::string_view key) {
   constexpr std::size_t max_size = 500;
   std::string text = escape_to_ascii(key);
   if (text.size() <= max_size) return text;
-  // Key::item() hashes a key that is too long for memcached. A key that is long only after
-  // escaping, because it consists largely of backslashes, is returned unhashed.
+  // Key::item() returns a hash if the key is too long for memcached. If the key exceeds the limit
+  // only after escaping (for example, because it consists of backslashes), Key::item() returns it
+  // unhashed.
   return "sha256:" + Key({}, {}, key).item();
 }
 

@@ -73,17 +73,17 @@ struct PostgresSession {
   [[nodiscard]] bool is_pooled() const { return announced != backend; }
 };
 
-/// The keys that are locked on each connection of the process. A connection does not reconnect
-/// while it has locks. Once the last one is released, the connection is usable again even if its
-/// session has ended meanwhile. Thread-safe. The class is exported so that shared objects built
+/// The advisory locks that each connection of the process holds. Automatic reconnection is disabled
+/// while a connection has locks, because a new session would not have them. It is enabled again
+/// when the last lock is released. Thread-safe. The class is exported so that shared objects built
 /// with hidden visibility all use the same table.
 class MEMCACHEDLOCK_EXPORT LockedConnections {
  public:
   /// Returns a unique serial number for the calling thread. std::thread::id is unsuitable because a
   /// later thread may reuse it.
   [[nodiscard]] static std::uint64_t this_thread() {
-    static std::atomic<std::uint64_t> last{0};
-    thread_local const std::uint64_t serial = ++last;
+    static std::atomic<std::uint64_t> last_serial{0};
+    thread_local const std::uint64_t serial = ++last_serial;
     return serial;
   }
 
@@ -91,7 +91,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   struct Hold {
     PostgresSession session;
     std::uint64_t thread = this_thread();
-    int depth = 0;  ///< the number of nested objects that share it
+    int depth = 0;  ///< how many nested lock objects hold this advisory lock
   };
 
   static void add(pqxx::connection& connection, const std::string& key, PostgresSession session) {
@@ -123,9 +123,9 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     if (!keys.contains(&connection)) reconnect_if_closed(connection);
   }
   /// Removes one hold on `key`. When the last key is removed, reconnecting is allowed again unless
-  /// `stays_closed` is set.
+  /// `should_stay_closed` is set.
   static void remove(pqxx::connection& connection, const std::string& key,
-                     bool stays_closed) noexcept {
+                     bool should_stay_closed) noexcept {
     const std::lock_guard lock(mutex);
     const auto found = keys.find(&connection);
     if (found == keys.end()) return;
@@ -133,7 +133,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     if (hold != found->second.end() && --hold->second.depth == 0) found->second.erase(hold);
     if (!found->second.empty()) return;
     keys.erase(found);
-    if (stays_closed) return;
+    if (should_stay_closed) return;
     try {
       set_reconnect(connection, Reconnect::allowed);
     } catch (const std::exception&) {  // The connection's next statement reports the problem.
@@ -152,21 +152,21 @@ class CancelOnStop {
  public:
   CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
     if (!stop.stop_possible()) return;
-    thread_ = std::jthread([&connection, stop](const std::stop_token& ended) {
-      std::stop_source stop_or_end;
-      const std::stop_callback on_stop(stop, [&] { stop_or_end.request_stop(); });
-      const std::stop_callback on_end(ended, [&] { stop_or_end.request_stop(); });
+    thread_ = std::jthread([&connection, stop](const std::stop_token& helper_stop) {
+      std::stop_source wake_up;
+      const std::stop_callback on_stop(stop, [&] { wake_up.request_stop(); });
+      const std::stop_callback on_helper_stop(helper_stop, [&] { wake_up.request_stop(); });
       std::mutex mutex;
       std::unique_lock lock(mutex);
       std::condition_variable_any sleep;
       const auto never = [] { return false; };
-      sleep.wait(lock, stop_or_end.get_token(), never);
-      while (!ended.stop_requested()) {
+      sleep.wait(lock, wake_up.get_token(), never);
+      while (!helper_stop.stop_requested()) {
         try {
           connection.cancel_query();
         } catch (const std::exception&) {  // retried in the next iteration
         }
-        sleep.wait_for(lock, ended, std::chrono::milliseconds(50), never);
+        sleep.wait_for(lock, helper_stop, std::chrono::milliseconds(50), never);
       }
     });
   }

@@ -42,13 +42,13 @@ concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
      IsOptionalString<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
-concept ManyKeysFunction = std::invocable<const KeyFn&, Args&...> &&
+concept MultiKeyFunction = std::invocable<const KeyFn&, Args&...> &&
     (StringRange<std::invoke_result_t<const KeyFn&, Args&...>> ||
      IsOptionalStringRange<
          std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
-concept KeyFunction = OneKeyFunction<KeyFn, Args...> || ManyKeysFunction<KeyFn, Args...>;
+concept KeyFunction = OneKeyFunction<KeyFn, Args...> || MultiKeyFunction<KeyFn, Args...>;
 
 template <class F>
 concept MaybeCallable =
@@ -75,24 +75,25 @@ std::vector<std::string> to_key(T&& texts) {
   return keys;
 }
 
-struct CallOperator {
+struct CallOperatorProbe {
   void operator()();
 };
 template <class T>
-struct WithCallOperator : T, CallOperator {};
+struct WithCallOperatorProbe : T, CallOperatorProbe {};
 
-/// Detects call operators, including templates: if T has one, `operator()` is ambiguous in
-/// WithCallOperator<T>.
+/// Whether T has no operator(), not even a template. WithCallOperatorProbe<T> inherits one
+/// operator() from CallOperatorProbe, so taking its address is ambiguous exactly if T has one too.
 template <class T>
 concept LacksCallOperator =
-    !std::is_class_v<T> || (!std::is_final_v<T> && requires { &WithCallOperator<T>::operator(); });
+    !std::is_class_v<T> ||
+    (!std::is_final_v<T> && requires { &WithCallOperatorProbe<T>::operator(); });
 
-/// A key, or a range of keys, in place of a key function.
+/// Whether T is a key or a range of keys, which the wrappers accept in place of a key function.
 template <class T>
 concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
                    (StringLike<T> || StringRange<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
 
-/// The key function for a FixedKey.
+/// A key function that ignores its arguments and always returns `keys`.
 template <class Keys>
 struct ConstantKey {
   Keys keys;
@@ -102,23 +103,23 @@ struct ConstantKey {
 template <class Consumer, class Member, class Class, class Object, class... Args>
 auto with_member_key_result(const Consumer& consume, Member Class::*member, Object& object,
                             Args&... args) {
-  using Plain = std::remove_cv_t<Object>;
-  if constexpr (std::is_same_v<Class, Plain> || std::is_base_of_v<Class, Plain>) {
+  using Unqualified = std::remove_cv_t<Object>;
+  if constexpr (std::is_same_v<Class, Unqualified> || std::is_base_of_v<Class, Unqualified>) {
     return consume((object.*member)(args...));
-  } else if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
+  } else if constexpr (!std::is_same_v<std::unwrap_reference_t<Unqualified>, Unqualified>) {
     return consume((object.get().*member)(args...));
   } else {
     return consume(((*object).*member)(args...));
   }
 }
 
-/// Returns `use(key_fn(args...))`. This avoids std::invoke(), because the key may be a view into a
-/// temporary created by an argument conversion, which would be destroyed when std::invoke()
-/// returns.
+/// Returns `consume(key_fn(args...))`. The key may be a string_view into a temporary that an
+/// argument conversion has created. std::invoke() would destroy that temporary before `consume`
+/// runs, so `key_fn` is called directly.
 template <class Consumer, class KeyFn, class... Args>
 auto with_key_result(const Consumer& consume, KeyFn& key_fn, Args&... args) {
-  using Plain = std::remove_const_t<KeyFn>;
-  if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
+  using Unqualified = std::remove_const_t<KeyFn>;
+  if constexpr (!std::is_same_v<std::unwrap_reference_t<Unqualified>, Unqualified>) {
     return detail::with_key_result(consume, key_fn.get(), args...);
   } else if constexpr (std::is_member_function_pointer_v<KeyFn>) {
     return detail::with_member_key_result(consume, key_fn, args...);
@@ -134,7 +135,7 @@ template <class KeyFn, class... Args>
 auto key_of(const KeyFn& key_fn, Args&... args) {
   using Keys =
       std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
-  const auto copy = []<class Result>(Result&& text) -> std::optional<Keys> {
+  const auto copy_to_keys = []<class Result>(Result&& text) -> std::optional<Keys> {
     if constexpr (StringLike<Result> || StringRange<Result>) {
       return detail::to_key(std::forward<Result>(text));
     } else {
@@ -143,7 +144,7 @@ auto key_of(const KeyFn& key_fn, Args&... args) {
     }
   };
   try {
-    return detail::with_key_result(copy, key_fn, args...);
+    return detail::with_key_result(copy_to_keys, key_fn, args...);
   } catch (const DontLock&) {
     return std::optional<Keys>();
   }

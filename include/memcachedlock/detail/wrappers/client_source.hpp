@@ -23,37 +23,38 @@ link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexcept;
 class ClientSource {
  public:
   explicit ClientSource(std::optional<MemcachedClient> client)
-      : source_(std::make_shared<Source>()) {
+      : state_(std::make_shared<SharedState>()) {
     link_memcachedlock_or_include_implementation_hpp_in_one_source_file();
-    source_->explicit_client = std::move(client);
+    state_->explicit_client = std::move(client);
   }
   // There are deliberately no move operations, so that a moved-from wrapper can still be called.
   ClientSource(const ClientSource&) = default;
   ClientSource& operator=(const ClientSource&) = default;
   ~ClientSource() = default;
   [[nodiscard]] MemcachedClient current() const {
-    if (source_->explicit_client) return *source_->explicit_client;
+    if (state_->explicit_client) return *state_->explicit_client;
     const auto process_default = default_client();
-    return process_default ? *process_default : source_->from_environment();
+    return process_default ? *process_default : state_->from_environment();
   }
 
  private:
-  struct Source {
-    Source() = default;
-    Source(const Source&) = delete;
-    Source& operator=(const Source&) = delete;
-    ~Source() { delete environment_client.load(); }
+  struct SharedState {
+    SharedState() = default;
+    SharedState(const SharedState&) = delete;
+    SharedState& operator=(const SharedState&) = delete;
+    ~SharedState() { delete environment_client.load(); }
     const MemcachedClient& from_environment() {
       const MemcachedClient* cached = environment_client.load();
       if (cached != nullptr) return *cached;
-      auto fresh = std::make_unique<MemcachedClient>(MemcachedClient::from_environment());
-      if (environment_client.compare_exchange_strong(cached, fresh.get())) cached = fresh.release();
+      auto new_client = std::make_unique<MemcachedClient>(MemcachedClient::from_environment());
+      if (environment_client.compare_exchange_strong(cached, new_client.get()))
+        cached = new_client.release();
       return *cached;
     }
     std::optional<MemcachedClient> explicit_client;
     std::atomic<const MemcachedClient*> environment_client{nullptr};
   };
-  std::shared_ptr<Source> source_;
+  std::shared_ptr<SharedState> state_;
 };
 
 }  // namespace memcachedlock::detail

@@ -21,7 +21,8 @@ struct TryCallResult<Result&> : std::type_identity<std::optional<std::reference_
 template <>
 struct TryCallResult<void> : std::type_identity<bool> {};
 
-/// Runs `call(limits)` with `skip_if_held` set. Returns an empty result if the lock was held.
+/// Runs `call(limits)` without waiting for the lock. Returns nullopt (or false for a void function)
+/// if another owner holds the lock.
 template <class Result, class Call>
 typename TryCallResult<Result>::type try_call(CallLimits limits, const Call& call) {
   using Outcome = typename TryCallResult<Result>::type;

@@ -26,7 +26,8 @@
 
 namespace memcachedlock::detail {
 
-/// Whether the lock type has a lease. A type that is passed to with_lockable() may not.
+/// Whether the lock type has lease() and release(). An application's own lock type, passed to
+/// with_lockable(), may lack them.
 template <class AnyLock>
 concept HasLease = requires(AnyLock& lock) {
   { lock.release() } -> std::same_as<Release>;
@@ -34,8 +35,8 @@ concept HasLease = requires(AnyLock& lock) {
 };
 
 /// Releases the lock, and throws LeaseLost if the lease was lost, because another holder may have
-/// run concurrently. A release that merely gets no response is not an error, because the lease
-/// covered the whole call.
+/// run concurrently. If memcached merely does not respond to the release, nothing is thrown,
+/// because the lease was still valid when the function finished.
 template <class AnyLock>
 void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] const Lease& lease) {
   if constexpr (HasLease<AnyLock>) {

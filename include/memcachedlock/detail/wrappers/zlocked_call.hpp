@@ -1,4 +1,4 @@
-// How with_zlock() makes the lock of one call, and passes the arguments to each attempt.
+// How with_zlock() creates the lock for one call, and passes the arguments to each attempt.
 //
 // Locked::run() has already obtained the key from the key function. ZLockedCallRunner creates a
 // lock object for this call alone, and leaves the attempts to ZLockRun
@@ -61,10 +61,11 @@ struct ZLockedCallRunner {
     AnyLock lock(client.current(), keys, ZLockOptions(options), visibility);
 
     // Only the last attempt may move from the arguments.
-    const auto body = [&](const Lease& lease,
-                          [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
+    const auto body =
+        [&](const Lease& lease,
+            [[maybe_unused]] bool is_last_attempt) -> typename ResultOf<F&, Args...>::type {
       if constexpr (RetryableWithArguments<F, Args...>) {
-        if (!last)
+        if (!is_last_attempt)
           return detail::
               with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference<
                   F, Args...>(callable, lease, args...);
@@ -78,7 +79,8 @@ struct ZLockedCallRunner {
   }
 };
 
-/// Reports a missing template argument in terms of with_zlock() instead of ZLock.
+/// Used if with_zlock() is given no conflict type. It exists so that the compile error mentions
+/// with_zlock(), which the application called, instead of ZLock.
 template <>
 struct ZLockedCallRunner<> {
   ClientSource client;

@@ -23,9 +23,10 @@ namespace {
 class LoopAcquire final : public BackgroundOperation {
  public:
   /// Without `limit`, the acquire behaves like lock() and reports a timeout as an error.
-  LoopAcquire(LockCore& lock, LockCore::Limit limit, AsyncDriver& driver, AsyncAcquire::Done done)
+  LoopAcquire(LockCore& lock, LockCore::WaitTimeout limit, AsyncDriver& driver,
+              AsyncAcquire::Done done)
       : keys_(lock.keys()),
-        must_succeed_(!limit),
+        should_throw_on_failure_(!limit),
         wait_(driver.wait(limit ? limit : max_wait_of(keys_->first()))),
         done_(std::move(done)),
         new_hold_(lock.holds(), *keys_, wait_.mode),
@@ -42,18 +43,19 @@ class LoopAcquire final : public BackgroundOperation {
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (overloaded_key_ && must_succeed_) raise_overloaded(*overloaded_key_);
+    if (overloaded_key_ && should_throw_on_failure_) raise_overloaded(*overloaded_key_);
     if (overloaded_key_) return std::nullopt;
 
     try {
       if (const auto next_step = acquire_.step(cancelled)) return next_step;
     } catch (...) {
-      abandon();  // Leave the queue before the error is reported to the caller.
+      // Leave the lock's wait queue before the error is reported to the caller.
+      abandon();
       throw;
     }
     if (acquire_.has_succeeded()) {
       new_hold_.commit();
-    } else if (must_succeed_) {
+    } else if (should_throw_on_failure_) {
       raise_timed_out(acquire_.blocking_lock());
     }
     return std::nullopt;
@@ -61,8 +63,8 @@ class LoopAcquire final : public BackgroundOperation {
   void abandon() noexcept override { acquire_.abandon(); }
 
   void finish_at_exit() override {
-    // A fail-open acquire can have succeeded before its first step, if it continues without any of
-    // its keys.
+    // A fail-open acquire may already have succeeded before its first step. That happens if it
+    // skips all of its keys, because an enclosing acquire continued without them.
     if (acquire_.has_succeeded()) return new_hold_.commit();
     abandon();
     const std::string& key = keys_->first().key.text();
@@ -72,13 +74,13 @@ class LoopAcquire final : public BackgroundOperation {
   void report(std::exception_ptr error) override {
     // A failed acquire must stop counting toward LockOptions::max_pending before the handler is
     // called, because the handler may retry at once and would be rejected.
-    if (!acquire_.has_succeeded()) new_hold_.hold().leave_pending_calls();
+    if (!acquire_.has_succeeded()) new_hold_.hold().unregister_pending_calls();
     done_(std::move(error), acquire_.has_succeeded());
   }
 
  private:
   const std::shared_ptr<const LockKeys> keys_;
-  const bool must_succeed_;
+  const bool should_throw_on_failure_;
   WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold new_hold_;
@@ -104,7 +106,9 @@ class AsyncBatchOperation : public BackgroundOperation {
   [[nodiscard]] NextStep first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
   }
-  [[nodiscard]] bool skips(Server& server) const final { return server.breaker().skips(caller_); }
+  [[nodiscard]] bool skips(Server& server) const final {
+    return server.breaker().skips(caller_kind_);
+  }
 
   std::optional<NextStep> step(bool /*cancelled*/) final {
     const FailFastScope scope(requested_at_);
@@ -127,11 +131,11 @@ class AsyncBatchOperation : public BackgroundOperation {
 
   LockCore& lock_;
   // The calling thread, which may exit before the operation completes.
-  const ThreadToken thread_ = existing_thread_token();
+  const ThreadToken calling_thread_ = existing_thread_token();
   std::optional<Batches> batches_;
 
  private:
-  const CallerKind caller_ = lock_.keys()->first().caller();
+  const CallerKind caller_kind_ = lock_.keys()->first().caller();
   const Clock::time_point requested_at_ = Clock::now();
   Server* server_;
   const Done done_;
@@ -144,8 +148,9 @@ class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> 
   void abandon() noexcept override {
     if (batches_) batches_->abandon();
   }
-  /// A start ticket makes later acquires of the same keys wait for this release. A majority lock
-  /// takes none, because those acquires would then be delayed by a single unresponsive server.
+  /// A StartTicket orders the asynchronous operations on a key, so that an acquire that the
+  /// application starts after this release waits for it. The release of a majority lock takes no
+  /// ticket, because one unresponsive server out of three would then delay those acquires.
   void take_start_ticket(std::optional<StartTicket>& ticket) const override {
     if (!lock_.keys()->first().is_majority())
       ticket.emplace(lock_.keys()->specs, *first_step().server);
@@ -153,7 +158,7 @@ class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> 
 
  private:
   void begin() override {
-    const DetachedHold detached = lock_.leave(thread_, ReleaseMode::to_release);
+    const DetachedHold detached = lock_.leave(calling_thread_, ReleaseMode::to_release);
     outcome_ = detached.outcome;
     try {
       batches_.emplace(detached.leases, ReleaseOptions{});
@@ -174,7 +179,7 @@ class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
 
  private:
   void begin() override {
-    batches_.emplace(lock_.leases(thread_), lock_.keys()->first().options.timeout,
+    batches_.emplace(lock_.leases(calling_thread_), lock_.keys()->first().options.timeout,
                      ExtendReason::by_caller);
   }
   bool finish() override { return batches_->finish(); }
@@ -184,7 +189,9 @@ class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
 
 class AsyncOperation::Task : public AsyncDriver {};
 
-LockCore& LockRef::core() const noexcept { return one_ != nullptr ? one_->core() : set_->core(); }
+LockCore& LockRef::core() const noexcept {
+  return single_lock_ != nullptr ? single_lock_->core() : lock_set_->core();
+}
 
 AsyncOperation::AsyncOperation(std::shared_ptr<Task> task) : task_(std::move(task)) {}
 AsyncOperation::~AsyncOperation() = default;

@@ -15,14 +15,14 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// memcached interprets a TTL of more than 30 days as an absolute time, and rounding a lease to a
-// TTL may add 2 s.
+// memcached interprets a TTL of more than 30 days as an absolute time. Rounding a lease duration up
+// to a TTL may add 2 s, so the limit is 2 s lower.
 constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
 // LockOptions::note is kept short, because it is stored with every holder and waiter of the key in
 // memcached, and each waiter reads all of them.
 constexpr std::size_t max_note_size = 200;
 
-void check_range(std::string_view name, milliseconds value) {
+void check_duration_option(std::string_view name, milliseconds value) {
   if (value.count() > 0 && value <= max_lease) return;
   throw InvalidOption(fmt::format(
       "LockOptions::{} is {} ms; it must be more than 0 and at most {} ms (30 days minus 2 s)",
@@ -38,7 +38,7 @@ bool has_named_owner(const LockOptions& options, LockType type) {
       fmt::format("LockOptions::majority cannot be combined with {}, because {}", feature, reason));
 }
 
-void check_majority(const LockOptions& options, LockType type) {
+void check_majority_options(const LockOptions& options, LockType type) {
   if (type == LockType::zlock)
     reject_majority_with("a ZLock", "its store protects the data when a server fails");
   if (options.slots > 1)
@@ -75,8 +75,8 @@ void raise_shared_with_slots(int slots) {
 }
 
 void check_options(const LockOptions& options, LockType type) {
-  check_range("timeout", options.timeout);
-  check_range("interval", options.interval);
+  check_duration_option("timeout", options.timeout);
+  check_duration_option("interval", options.interval);
   constexpr int slot_limit = max_slots;
   if (options.slots < 1 || options.slots > slot_limit) {
     throw InvalidOption(fmt::format("LockOptions::slots is {}; it must be from 1 to {}",
@@ -107,7 +107,7 @@ void check_options(const LockOptions& options, LockType type) {
     throw InvalidOption(fmt::format("LockOptions::note has {} bytes, but the limit is {}",
                                     options.note.size(), max_note_size));
   }
-  if (options.majority) check_majority(options, type);
+  if (options.majority) check_majority_options(options, type);
   if (options.at_least.count() > 0 && has_named_owner(options, type)) {
     throw InvalidOption(
         "LockOptions::at_least cannot be combined with a named owner, because its other members "

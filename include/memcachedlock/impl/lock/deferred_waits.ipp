@@ -10,11 +10,10 @@
 //
 // The wait for one contended key goes through these states:
 //
-//   none --defer_wait()--> DeferredWait --wait()--> none     the keys are reserved
-//                             |           '------> FailedWait  timeout, deadlock or outage
-//                             |                       |
-//                             '--------> none <-------'        the next call for the key waits
-//                             inline
+//   none         -> DeferredWait  defer_wait() postpones the wait
+//   DeferredWait -> none          wait() has reserved the keys
+//   DeferredWait -> FailedWait    wait() ran into a timeout, a deadlock or an outage
+//   either       -> none          the next call for the key takes over the wait, inline
 #include "memcachedlock/deferred_waits.hpp"
 
 #include <algorithm>
@@ -35,8 +34,8 @@ namespace memcachedlock {
 
 namespace detail {
 
-/// A set of keys in the global lock order. The string views in each map key point into the spec
-/// that it maps to.
+/// A set of keys in the global lock order, which sorts by memcached item name and then by cluster
+/// name. Both string views point into the LockSpec that they map to.
 using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, SharedSpec>;
 
 /// The state of the current attempt of an outer transaction.
@@ -52,22 +51,24 @@ struct OuterAttempt {
   /// A deferred wait that preceded this attempt and did not get its locks.
   struct FailedWait {
     OrderedKeys contended;
-    LockCore::Limit timed_out_after;  ///< empty if the cause was a deadlock or an outage
+    LockCore::WaitTimeout timed_out_after;  ///< empty if the cause was a deadlock or an outage
   };
-  /// Whether a call with a timeout or a stop token defers its wait until the transaction has
-  /// aborted, or waits inside the call. After a deferred wait has timed out or been canceled, these
-  /// calls wait inside the call. The transaction body then gets the error, and can catch it and
-  /// skip the key.
+  /// Where a call with a timeout or a stop token waits for a contended lock. Normally, the wait is
+  /// deferred until the transaction has aborted. Once a deferred wait has timed out or been
+  /// canceled, such calls wait inside the call instead, so that the transaction body gets the error
+  /// and can catch it and skip the key.
   enum class BoundedWaitPolicy { deferred, in_the_call };
 
   /// Each attempt begins with a new state, and inherits only the first three fields.
   struct State {
     BoundedWaitPolicy bounded_wait_policy = BoundedWaitPolicy::deferred;
-    std::optional<FailedWait> failed = {};
-    OrderedKeys earlier_attempt_keys = {};  ///< acquired or waited for in earlier attempts
-    std::optional<DeferredWait> deferred = {};
+    std::optional<FailedWait> failed_wait = {};
+    /// The keys that earlier attempts of this transaction acquired or waited for.
+    OrderedKeys earlier_attempt_keys = {};
+    std::optional<DeferredWait> deferred_wait = {};
     OrderedKeys acquired_keys = {};  ///< the keys that this attempt has acquired
-    bool has_reserved = false;  ///< a call waited inline and reserved its lock, so a retry follows
+    /// Whether a call waited for its lock inside the transaction and reserved it for the retry.
+    bool has_reserved_lock = false;
     bool is_last_attempt = false;  ///< run_transaction() will not retry after this attempt
     bool will_be_retried = false;  ///< run_transaction() retries after this attempt
   };
@@ -77,18 +78,20 @@ struct OuterAttempt {
 
 namespace {
 
-/// Returns the attempts of the calling thread, the innermost last.
-std::span<const ThreadObject> attempts_of_this_thread() {
+/// Returns the OuterAttempt of each live DeferredWaits that the calling thread has created, with
+/// the most recently created one last.
+std::span<const ThreadObject> outer_attempts_of_this_thread() {
   ThreadObjects* const attempts = objects_of_this_thread(ThreadObjectKind::outer_attempt);
   if (attempts == nullptr) return {};
   std::erase_if(*attempts, [](const ThreadObject& item) { return item.object.expired(); });
   return *attempts;
 }
 
-/// Returns the calling thread's attempt, or null if it has none. Also returns null if it has
-/// several, because a call could then belong to any of them.
-std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
-  const auto attempts = attempts_of_this_thread();
+/// Returns the OuterAttempt of the calling thread's DeferredWaits, or null if it has none. Also
+/// returns null if it has several, because a lock call could then belong to any of their
+/// transactions.
+std::shared_ptr<OuterAttempt> sole_outer_attempt_of_thread() {
+  const auto attempts = outer_attempts_of_this_thread();
   if (attempts.size() != 1) return nullptr;
   return std::static_pointer_cast<OuterAttempt>(attempts.front().object.lock());
 }
@@ -114,13 +117,14 @@ std::shared_ptr<const LockKeys> to_lock_keys(const OrderedKeys& keys) {
   return set;
 }
 
-/// Acquires and reserves the keys of a deferred wait. The timeout is the shortest among those of
-/// the call and of the keys. Returns nullopt if all keys were acquired.
+/// Acquires the keys of a deferred wait, and reserves them for the next attempt of the transaction.
+/// Waits until the call's deadline or the shortest `max_wait` of any key, whichever comes first.
+/// Returns nullopt if all keys were acquired.
 std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
     const OuterAttempt::DeferredWait& wait) {
-  LockCore::Limit limit = wait.limits.time_left();
+  LockCore::WaitTimeout limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
-  for (const auto& [place, spec] : wait.keys) {
+  for (const auto& [order_key, spec] : wait.keys) {
     // Release any key that is still reserved from an earlier attempt. Holding it while waiting for
     // a key that sorts before it would violate the lock order and could deadlock.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
@@ -139,10 +143,9 @@ std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
   return OuterAttempt::FailedWait{wait.contended, std::nullopt};
 }
 
-/// Returns whether the failed wait already lasted for the whole `max_wait` of the `wanted_keys`
-/// keys.
+/// Returns whether `wait` timed out after at least the LockOptions::max_wait of `wanted_keys`.
 bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& wanted_keys) {
-  const LockCore::Limit max_wait = max_wait_of(wanted_keys.first());
+  const LockCore::WaitTimeout max_wait = max_wait_of(wanted_keys.first());
   return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
 }
 
@@ -155,14 +158,14 @@ void note_last_attempt(DeferredWaits& waits) {
 void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->will_be_retried = true; }
 
 bool is_last_outer_attempt() {
-  const auto attempts = attempts_of_this_thread();
+  const auto attempts = outer_attempts_of_this_thread();
   if (attempts.empty()) return false;
   const auto innermost = std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
   return innermost && innermost->state.lock()->is_last_attempt;
 }
 
 void note_outer_lock(LockRef held) {
-  const auto attempt = attempt_of_this_thread();
+  const auto attempt = sole_outer_attempt_of_thread();
   if (!attempt) return;
   const auto state = attempt->state.lock();
   // Remember at most LockSet::max_keys keys, because DeferredWaits::wait() acquires them as one
@@ -172,7 +175,7 @@ void note_outer_lock(LockRef held) {
 }
 
 bool was_key_used_by_earlier_attempt(const LockSpec& spec) {
-  const auto attempt = attempt_of_this_thread();
+  const auto attempt = sole_outer_attempt_of_thread();
   if (!attempt) return false;
   const auto state = attempt->state.lock();
   const auto key = lock_order_key(spec);
@@ -180,42 +183,45 @@ bool was_key_used_by_earlier_attempt(const LockSpec& spec) {
 }
 
 void note_outer_reservation() {
-  if (const auto attempt = attempt_of_this_thread()) attempt->state.lock()->has_reserved = true;
+  if (const auto attempt = sole_outer_attempt_of_thread())
+    attempt->state.lock()->has_reserved_lock = true;
 }
 
 OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
                      const CallLimits& limits, bool is_last_attempt) {
-  const auto attempt = attempt_of_this_thread();
+  const auto attempt = sole_outer_attempt_of_thread();
   if (!attempt) return OuterWait::now;
   const LockKeys& wanted_keys = *contended.core().keys();
   const auto state = attempt->state.lock();
 
-  // An earlier call of this attempt deferred its wait and threw a conflict, but the transaction
-  // body caught it and continued. The transaction may therefore never abort, and
-  // DeferredWaits::wait() may never run, so this call must do its own waiting.
-  if (state->deferred) {
-    if (!has_all_keys(state->deferred->contended, wanted_keys)) return OuterWait::now;
-    state->deferred.reset();
+  // A deferred wait is still outstanding. So an earlier call threw its conflict exception to abort
+  // the transaction, but the transaction body caught the exception and continued. The transaction
+  // may never abort, in which case DeferredWaits::wait() never runs. This call therefore waits for
+  // the lock itself.
+  if (state->deferred_wait) {
+    if (!has_all_keys(state->deferred_wait->contended, wanted_keys)) return OuterWait::now;
+    state->deferred_wait.reset();
     return OuterWait::now_and_run;
   }
 
   // The deferred wait for these keys has just failed, and deferring again would fail the same way.
-  if (state->failed && has_all_keys(state->failed->contended, wanted_keys)) {
-    const auto failed = std::exchange(state->failed, std::nullopt);
-    if (!has_used_up_max_wait(*failed, wanted_keys)) return OuterWait::now;
+  if (state->failed_wait && has_all_keys(state->failed_wait->contended, wanted_keys)) {
+    const auto failed_wait = std::exchange(state->failed_wait, std::nullopt);
+    if (!has_used_up_max_wait(*failed_wait, wanted_keys)) return OuterWait::now;
     raise_if_any_guarded(contended);
     raise_timed_out(contended.core().routed_lock());
   }
 
-  // A transaction body may catch TimedOut or Cancelled and skip the contended key. Deferring the
-  // wait aborts the attempt, so such a body might run out of attempts and never commit. The call
-  // therefore waits here if a deferred wait has already timed out or been canceled, or if this is
-  // the last attempt.
-  const bool has_limit =
+  // A transaction body may be written to catch TimedOut or Cancelled and skip the contended key. It
+  // sees those errors only if the call waits here, whereas deferring the wait aborts the
+  // transaction. If every attempt were aborted that way, the transaction would never commit. A call
+  // that can time out or be canceled therefore waits here if a deferred wait has already failed
+  // that way, or if this is the last attempt.
+  const bool can_time_out_or_cancel =
       max_wait_of(wanted_keys.first()) || limits.deadline || limits.stop.stop_possible();
-  const bool may_skip_keys =
+  const bool body_may_skip_keys =
       state->bounded_wait_policy == OuterAttempt::BoundedWaitPolicy::in_the_call;
-  if (has_limit && (may_skip_keys || is_last_attempt)) return OuterWait::now;
+  if (can_time_out_or_cancel && (body_may_skip_keys || is_last_attempt)) return OuterWait::now;
 
   // The deferred wait acquires its keys as one set, which has a single owner, so drop the keys of
   // other owners. If no key is left, this owner has locked nothing yet and can wait here without a
@@ -228,11 +234,12 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
 
   // If this is the last attempt, reserve only the contended keys. The library will not retry, but
   // the application may have a retry loop of its own.
-  OrderedKeys busy_keys;
-  add_keys(busy_keys, wanted_keys);
+  OrderedKeys contended_keys;
+  add_keys(contended_keys, wanted_keys);
   if (is_last_attempt) keys.clear();
   add_keys(keys, wanted_keys);
-  state->deferred = {std::move(keys), std::move(busy_keys), reservation, limits, is_last_attempt};
+  state->deferred_wait = {std::move(keys), std::move(contended_keys), reservation, limits,
+                          is_last_attempt};
   return OuterWait::later;
 }
 
@@ -240,41 +247,44 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
 
 DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>()) {
   (void)detail::this_thread_token();
-  // Called for its side effect of pruning the thread's expired attempts.
-  (void)detail::attempt_of_this_thread();
+  // Called only to remove destroyed DeferredWaits objects from the thread's list.
+  (void)detail::sole_outer_attempt_of_thread();
   detail::objects_of_this_thread(detail::ThreadObjectKind::outer_attempt)->push_back({0, attempt_});
 }
 
 void DeferredWaits::wait() {
   using BoundedWaitPolicy = detail::OuterAttempt::BoundedWaitPolicy;
-  auto previous = std::exchange(*attempt_->state.lock(), {});
+  auto previous_state = std::exchange(*attempt_->state.lock(), {});
 
   // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
   // transaction is retried, because one DeferredWaits may serve many transactions, and
   // `max_pending` must be able to reject a new one.
-  if (previous.will_be_retried || previous.has_reserved || previous.deferred) {
-    previous.earlier_attempt_keys.merge(previous.acquired_keys);
-    if (previous.deferred)
-      previous.earlier_attempt_keys.merge(detail::OrderedKeys(previous.deferred->contended));
-    attempt_->state.lock()->earlier_attempt_keys = std::move(previous.earlier_attempt_keys);
+  if (previous_state.will_be_retried || previous_state.has_reserved_lock ||
+      previous_state.deferred_wait) {
+    previous_state.earlier_attempt_keys.merge(previous_state.acquired_keys);
+    if (previous_state.deferred_wait)
+      previous_state.earlier_attempt_keys.merge(
+          detail::OrderedKeys(previous_state.deferred_wait->contended));
+    attempt_->state.lock()->earlier_attempt_keys = std::move(previous_state.earlier_attempt_keys);
   }
 
-  // Keep the choice of where calls with a timeout wait only if the previous attempt reserved a
-  // lock. Only then is the next attempt certain to be a retry of the same transaction.
-  if (previous.has_reserved)
-    attempt_->state.lock()->bounded_wait_policy = previous.bounded_wait_policy;
-  if (!previous.deferred) return;
+  // Carry `bounded_wait_policy` over only if the previous attempt reserved a lock, because the next
+  // attempt is then certain to be a retry of the same transaction. A new transaction starts with
+  // the default policy.
+  if (previous_state.has_reserved_lock)
+    attempt_->state.lock()->bounded_wait_policy = previous_state.bounded_wait_policy;
+  if (!previous_state.deferred_wait) return;
 
   try {
-    auto failed = detail::acquire_and_reserve(*previous.deferred);
+    auto failed_wait = detail::acquire_and_reserve(*previous_state.deferred_wait);
     const auto state = attempt_->state.lock();
-    if (failed && failed->timed_out_after)
+    if (failed_wait && failed_wait->timed_out_after)
       state->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
-    state->failed = std::move(failed);
+    state->failed_wait = std::move(failed_wait);
   } catch (const Error& error) {
-    // If another attempt follows, swallow the error. That attempt runs into it again inside the
-    // wrapped call, which is where the application expects it.
-    if (previous.deferred->is_last_attempt) throw;
+    // If the transaction will be retried, swallow the error. The retry gets the same error from its
+    // call to the wrapped function, which is where the application expects to catch it.
+    if (previous_state.deferred_wait->is_last_attempt) throw;
     if (detail::is_instance_of<Cancelled>(error))
       attempt_->state.lock()->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
   }

@@ -1,4 +1,5 @@
-// Tracks which threads hold a lock object. A hold is the result of one successful acquire.
+// Tracks which threads hold a lock object. A *hold* is the result of one successful acquire, and
+// the matching release removes it.
 #pragma once
 
 #include <algorithm>
@@ -16,20 +17,24 @@ namespace memcachedlock::detail {
 /// Identifies a thread: see platform/thread_identity.hpp.
 using ThreadToken = std::shared_ptr<const void>;
 
-/// Selects which holds (successful acquires) a thread may use. An application may lock an object in
-/// one thread and pass it to another, which then needs a hold that it did not acquire. That is
-/// ruled out once threads have used the object concurrently like a mutex, because the hold then
-/// belongs to a competitor.
+/// Selects which holds (successful acquires) a thread may release or inspect. An application may
+/// lock an object in thread A and pass the object to thread B, which unlocks it. To support this,
+/// `own_or_handed_over` lets B use the hold of A. The fallback is disabled once several threads
+/// have competed for the object as for a mutex, because B could then release a lock that A still
+/// needs.
 enum class HoldFilter {
   own,                ///< the holds that the thread acquired, and those that belong to no thread
   own_or_handed_over  ///< like `own`, but falls back to another thread's hold
 };
 
-/// The leases of a hold that was removed from its table. Releasing them must not touch the lock
-/// object, because the next holder may destroy it.
+/// The leases of a hold (a successful acquire) that was just removed from its HoldTable. They are
+/// moved into this struct because the next holder may destroy the lock object while they are still
+/// being released in memcached.
 struct DetachedHold {
-  SmallArray<std::shared_ptr<KeyLease>> leases;  ///< to be released or reserved; some may be null
-  Release outcome = Release::released;           ///< the worst result of keys that need no release
+  /// The leases that the caller must release or reserve. Null for keys that need neither.
+  SmallArray<std::shared_ptr<KeyLease>> leases;
+  /// The worst release result (such as `lost`) among the keys that are null in `leases`.
+  Release outcome = Release::released;
   OwnerId owner;
   bool was_acquired_async = false;
 };
@@ -47,17 +52,18 @@ class HoldTable {
   class NewHold;
 
   /// Moves all holds of `other` into this table, which must be empty, and lets any thread use them.
-  void take_all(HoldTable& other) noexcept;
-  /// Like take_all(), but takes only the holds that the calling thread may use.
-  void take_calling_thread_holds(HoldTable& other) noexcept;
+  void move_all_holds_from(HoldTable& other) noexcept;
+  /// Like move_all_holds_from(), but takes only the holds that the calling thread may use.
+  void move_own_holds_from(HoldTable& other) noexcept;
   void open_to_all_threads() noexcept;
 
   /// Removes the most recent hold that `thread` may release. Returns nullopt if there is none.
   [[nodiscard]] std::optional<DetachedHold> leave(const LockKeys& keys, const ThreadToken& thread,
-                                                  ReleaseMode intent) noexcept;
+                                                  ReleaseMode release_mode) noexcept;
 
-  /// Calls `f` under the mutex with the most recent hold that `thread` may use, or with null. The
-  /// second argument of `f` says whether any thread of this process holds the object.
+  /// Locks the table's mutex and calls `f(hold, is_in_use)`. `hold` is the most recent hold that
+  /// `thread` may use, or null. `is_in_use` says whether any thread of this process holds the lock
+  /// object.
   template <class F>
   auto visit(const ThreadToken& thread, HoldFilter filter, const F& f) {
     const auto holds = holds_.lock();
@@ -65,7 +71,7 @@ class HoldTable {
     const bool is_in_use = !std::ranges::all_of(holds->held, &LockHold::is_inherited);
     return f(hold != holds->held.end() ? &*hold : nullptr, is_in_use);
   }
-  /// Returns the keys that were lost at the thread's last release of a set.
+  /// Returns the keys whose leases had been lost when `thread` last released this LockSet.
   [[nodiscard]] const std::vector<std::string>& lost_keys(const LockKeys& keys,
                                                           const ThreadToken& thread);
   /// Returns a shared-mode copy of `keys`, which is created on the first call and then cached.
@@ -78,19 +84,19 @@ class HoldTable {
   /// A thread that waits for other threads to release the lock object.
   struct Waiter {
     std::function<void()> wake;
-    unsigned generation;
+    unsigned generation;  ///< process_generation(), to detect waiters that a fork left behind
   };
 
   struct State {
     [[nodiscard]] List::iterator find(List& holds, const ThreadToken& thread,
                                       HoldFilter filter) const noexcept;
     void open_to_all_threads() noexcept;
-    void wake_first_waiter() const;
+    void wake_first_waiting_thread() const;
 
     List held;
     List reusable_holds;  // Released holds, which later acquires reuse to avoid allocating.
     std::list<Waiter> waiters;
-    unsigned acquiring_threads = 0;  // the number of threads with an acquire in progress
+    unsigned acquiring_thread_count = 0;  // the number of threads with an acquire in progress
     // Whether an acquire ever began while another thread held the object or was acquiring it.
     bool is_used_concurrently = false;
     std::unique_ptr<const OwnerId> async_owner;  // the owner that asynchronous acquires use
@@ -100,10 +106,11 @@ class HoldTable {
   ForkGuarded<State> holds_;
 };
 
-/// The hold of an acquire in progress. Other threads see it only after commit() or admit().
+/// The hold that an acquire in progress will add to the table if it succeeds. Other threads see it
+/// only after commit() or commit_when_no_conflict().
 class HoldTable::NewHold {
  public:
-  /// Throws std::system_error if the thread already holds a Lock.
+  /// Throws std::system_error if the thread already holds this object and it is not reentrant.
   NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode);
   /// For an asynchronous acquire, the destructor does not touch the table, which may already have
   /// been destroyed.
@@ -119,12 +126,12 @@ class HoldTable::NewHold {
 
   /// Adds the hold to the table. Call it after the acquire has succeeded.
   void commit() noexcept;
-  enum class AdmitResult { admitted, acquire_again, timed_out };
+  enum class CommitResult { committed, acquire_again, timed_out };
   /// Like commit(), but for a blocking acquire. With OnUnavailable::proceed, an acquire can succeed
   /// without the lock in memcached. Threads that share the lock object must still exclude each
   /// other, so this function first waits until no other thread has a conflicting hold. Throws
   /// Cancelled.
-  [[nodiscard]] AdmitResult admit(ThreadDriver& driver);
+  [[nodiscard]] CommitResult commit_when_no_conflict(ThreadDriver& driver);
 
  private:
   friend class WaitForOtherThreads;
@@ -133,11 +140,13 @@ class HoldTable::NewHold {
 
   HoldTable& table_;
   const LockKeys& keys_;
-  // False for an asynchronous acquire, and if LockOptions::owner is not the calling thread.
+  // Whether the hold will belong to the calling thread. False for an asynchronous acquire, and if
+  // LockOptions::owner names another owner.
   const bool is_thread_owned_;
   bool is_reentry_ = false;
   bool is_used_concurrently_ = false;
-  List hold_;  // empty after the commit
+  // A list with just the new hold, which commit() splices into the table without allocating.
+  List hold_;
 };
 
 }  // namespace memcachedlock::detail

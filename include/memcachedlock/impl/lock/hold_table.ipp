@@ -23,13 +23,13 @@ const std::vector<std::string> no_lost_keys;
 
 HoldTable::List::iterator HoldTable::State::find(List& holds, const ThreadToken& thread,
                                                  HoldFilter filter) const noexcept {
-  const auto own = std::ranges::find_if(holds, [&](const LockHold& hold) {
+  const auto own_hold = std::ranges::find_if(holds, [&](const LockHold& hold) {
     const auto holder_thread = hold.thread.lock();
     return holder_thread == nullptr || holder_thread == thread;
   });
   const bool was_handed_over =
-      own == holds.end() && filter == HoldFilter::own_or_handed_over && !is_used_concurrently;
-  return was_handed_over ? holds.begin() : own;
+      own_hold == holds.end() && filter == HoldFilter::own_or_handed_over && !is_used_concurrently;
+  return was_handed_over ? holds.begin() : own_hold;
 }
 
 void HoldTable::State::open_to_all_threads() noexcept {
@@ -42,50 +42,50 @@ void HoldTable::State::open_to_all_threads() noexcept {
   is_used_concurrently = false;
 }
 
-void HoldTable::State::wake_first_waiter() const {
+void HoldTable::State::wake_first_waiting_thread() const {
   if (!waiters.empty()) waiters.front().wake();
 }
 
-void HoldTable::take_all(HoldTable& other) noexcept {
-  State taken = std::exchange(*other.holds_.lock(), {});
-  taken.open_to_all_threads();
-  *holds_.lock() = std::move(taken);
+void HoldTable::move_all_holds_from(HoldTable& other) noexcept {
+  State moved_state = std::exchange(*other.holds_.lock(), {});
+  moved_state.open_to_all_threads();
+  *holds_.lock() = std::move(moved_state);
 }
 
-void HoldTable::take_calling_thread_holds(HoldTable& other) noexcept {
-  State taken;
+void HoldTable::move_own_holds_from(HoldTable& other) noexcept {
+  State moved_state;
   {
     const auto thread = existing_thread_token();
     const auto holds = other.holds_.lock();
-    const auto next = [&] {
+    const auto next_usable_hold = [&] {
       return holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
     };
-    for (auto hold = next(); hold != holds->held.end(); hold = next()) {
-      taken.held.splice(taken.held.end(), holds->held, hold);
+    for (auto hold = next_usable_hold(); hold != holds->held.end(); hold = next_usable_hold()) {
+      moved_state.held.splice(moved_state.held.end(), holds->held, hold);
     }
-    holds->wake_first_waiter();
+    holds->wake_first_waiting_thread();
   }
-  taken.open_to_all_threads();
-  *holds_.lock() = std::move(taken);
+  moved_state.open_to_all_threads();
+  *holds_.lock() = std::move(moved_state);
 }
 
 void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
 
 std::optional<DetachedHold> HoldTable::leave(const LockKeys& keys, const ThreadToken& thread,
-                                             ReleaseMode intent) noexcept {
+                                             ReleaseMode release_mode) noexcept {
   const auto holds = holds_.lock();
   const auto hold = holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
   if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
-  const Release outcome = hold->leave(intent);
-  hold->leave_pending_calls();
-  // For a LockSet, the released hold keeps its thread and its leases, so that the thread can still
-  // ask lost_keys() which leases were lost.
+  const Release outcome = hold->leave(release_mode);
+  hold->unregister_pending_calls();
+  // The released hold is kept for reuse. For a LockSet, it also remembers its thread and its
+  // leases, so that the thread can still ask lost_keys() which leases were lost.
   hold->thread = keys.is_set ? thread : nullptr;
   for (KeyHold& key : hold->keys) {
     if (!keys.is_set || !key.is_locked()) key = {};
   }
   holds->reusable_holds.splice(holds->reusable_holds.begin(), holds->held, hold);
-  holds->wake_first_waiter();
+  holds->wake_first_waiting_thread();
   return DetachedHold{std::move(hold->leases_to_release), outcome, std::move(hold->owner),
                       hold->is_acquired_async};
 }
@@ -106,10 +106,10 @@ const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
 
 std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
   if (auto cached = holds_.lock()->shared_mode_keys) return cached;
-  auto created = std::make_shared<LockKeys>();
-  *created = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
-  std::ranges::transform(keys.specs, created->specs.begin(), &LockSpec::as_shared);
-  return holds_.lock()->shared_mode_keys = std::move(created);
+  auto shared_keys = std::make_shared<LockKeys>();
+  *shared_keys = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
+  std::ranges::transform(keys.specs, shared_keys->specs.begin(), &LockSpec::as_shared);
+  return holds_.lock()->shared_mode_keys = std::move(shared_keys);
 }
 
 /// Unless LockOptions::owner is set, the owner of an asynchronous acquire is the lock object
@@ -137,38 +137,39 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
                                         spec.key.text()));
   }
 
-  auto next = holds->find(holds->reusable_holds, thread, HoldFilter::own);
-  if (next == holds->reusable_holds.end()) next = holds->reusable_holds.emplace(next);
-  next->prepare(keys.specs.size());
-  next->thread = is_thread_owned_ ? thread : nullptr;
-  next->is_acquired_async = wait_mode == WaitMode::event_loop;
-  next->is_exclusive = spec.capacity == exclusive;
+  auto fresh_hold = holds->find(holds->reusable_holds, thread, HoldFilter::own);
+  if (fresh_hold == holds->reusable_holds.end())
+    fresh_hold = holds->reusable_holds.emplace(fresh_hold);
+  fresh_hold->prepare(keys.specs.size());
+  fresh_hold->thread = is_thread_owned_ ? thread : nullptr;
+  fresh_hold->is_acquired_async = wait_mode == WaitMode::event_loop;
+  fresh_hold->is_exclusive = spec.capacity == exclusive;
   if (is_reentry_) {
-    next->owner = outer_hold->owner;
+    fresh_hold->owner = outer_hold->owner;
     for (std::size_t index = 0; index < keys.specs.size(); ++index) {
-      if (!outer_hold->keys[index].is_locked()) next->keys[index] = outer_hold->keys[index];
+      if (!outer_hold->keys[index].is_locked()) fresh_hold->keys[index] = outer_hold->keys[index];
     }
-  } else if (next->is_acquired_async && !spec.has_shared_owner()) {
+  } else if (fresh_hold->is_acquired_async && !spec.has_shared_owner()) {
     if (!holds->async_owner) holds->async_owner = std::make_unique<OwnerId>(OwnerId::unique());
-    next->owner = *holds->async_owner;
+    fresh_hold->owner = *holds->async_owner;
   } else {
-    next->owner = spec.options.owner.resolved();
+    fresh_hold->owner = spec.options.owner.resolved();
   }
 
-  hold_.splice(hold_.begin(), holds->reusable_holds, next);
-  if (!is_reentry_ && (!holds->held.empty() || holds->acquiring_threads > 0))
+  hold_.splice(hold_.begin(), holds->reusable_holds, fresh_hold);
+  if (!is_reentry_ && (!holds->held.empty() || holds->acquiring_thread_count > 0))
     holds->is_used_concurrently = true;
   is_used_concurrently_ = holds->is_used_concurrently;
-  if (is_thread_owned_) ++holds->acquiring_threads;
+  if (is_thread_owned_) ++holds->acquiring_thread_count;
 }
 
 HoldTable::NewHold::~NewHold() {
   if (hold_.empty() || !is_thread_owned_) return;
-  hold().leave_pending_calls();
+  hold().unregister_pending_calls();
   std::ranges::fill(hold().keys, KeyHold{});
   hold().thread.reset();
   const auto holds = table_.holds_.lock();
-  --holds->acquiring_threads;
+  --holds->acquiring_thread_count;
   holds->reusable_holds.splice(holds->reusable_holds.end(), hold_);
 }
 
@@ -178,7 +179,7 @@ void HoldTable::NewHold::commit(State& holds) noexcept {
   assert(std::ranges::none_of(hold().keys,
                               [](const KeyHold& key) { return key.kind == KeyHold::Kind::none; }));
   hold().generation = process_generation();
-  if (is_thread_owned_) --holds.acquiring_threads;
+  if (is_thread_owned_) --holds.acquiring_thread_count;
   for (const KeyHold& key : hold().keys) {
     if (is_thread_owned_ && key.kind == KeyHold::Kind::acquired) register_thread_lease(key.lease);
   }
@@ -201,26 +202,27 @@ bool HoldTable::NewHold::conflicts_with_other_hold(const State& holds, bool was_
 /// Waits in FIFO order until no hold of another thread conflicts with the new hold.
 class HoldTable::WaitForOtherThreads final : public Operation {
  public:
-  WaitForOtherThreads(NewHold& next, const WaitContext& wait, bool was_granted)
-      : new_hold_(next), wait_(wait), was_granted_(was_granted) {
+  WaitForOtherThreads(NewHold& new_hold, const WaitContext& wait, bool was_granted)
+      : new_hold_(new_hold), wait_(wait), was_granted_(was_granted) {
     const auto holds = new_hold_.table_.holds_.lock();
     const unsigned generation = process_generation();
     std::erase_if(holds->waiters,
                   [&](const Waiter& waiter) { return waiter.generation != generation; });
-    position_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
+    queue_position_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
   }
   ~WaitForOtherThreads() override {
     const auto holds = new_hold_.table_.holds_.lock();
-    holds->waiters.erase(position_);
-    holds->wake_first_waiter();
+    holds->waiters.erase(queue_position_);
+    holds->wake_first_waiting_thread();
   }
 
   std::optional<NextStep> step(bool cancelled) override {
     if (const auto holds = new_hold_.table_.holds_.lock();
-        position_ == holds->waiters.begin() &&
+        queue_position_ == holds->waiters.begin() &&
         !new_hold_.conflicts_with_other_hold(*holds, was_granted_)) {
       if (!was_granted_) new_hold_.commit(*holds);
-      result = was_granted_ ? NewHold::AdmitResult::acquire_again : NewHold::AdmitResult::admitted;
+      result =
+          was_granted_ ? NewHold::CommitResult::acquire_again : NewHold::CommitResult::committed;
       return std::nullopt;
     }
     const RoutedLock lock(new_hold_.keys_.specs[0]);
@@ -230,18 +232,19 @@ class HoldTable::WaitForOtherThreads final : public Operation {
   }
   void abandon() noexcept override {}
 
-  NewHold::AdmitResult result = NewHold::AdmitResult::timed_out;
+  NewHold::CommitResult result = NewHold::CommitResult::timed_out;
 
  private:
   NewHold& new_hold_;
   const WaitContext& wait_;
   const bool was_granted_;
-  std::list<Waiter>::iterator position_;
+  std::list<Waiter>::iterator queue_position_;
 };
 
-/// Before waiting for other threads, this function releases the keys that memcached has granted, so
-/// that they do not block other processes. The caller must then acquire them again.
-HoldTable::NewHold::AdmitResult HoldTable::NewHold::admit(ThreadDriver& driver) {
+/// If the thread has to wait for other threads, this function first releases the keys that
+/// memcached has granted, so that they do not block other processes. It then returns
+/// `acquire_again`.
+HoldTable::NewHold::CommitResult HoldTable::NewHold::commit_when_no_conflict(ThreadDriver& driver) {
   const bool was_granted = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {
     const auto holds = table_.holds_.lock();
@@ -250,7 +253,7 @@ HoldTable::NewHold::AdmitResult HoldTable::NewHold::admit(ThreadDriver& driver) 
     if (!may_conflict || (!conflicts_with_other_hold(*holds, was_granted) &&
                           (was_granted || holds->waiters.empty()))) {
       commit(*holds);
-      return AdmitResult::admitted;
+      return CommitResult::committed;
     }
   }
   if (was_granted) {

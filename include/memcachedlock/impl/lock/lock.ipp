@@ -29,18 +29,18 @@ BasicLock::BasicLock(const MemcachedClient& client, std::string_view key,
 
 BasicLock::BasicLock(BasicLock&& other) noexcept {
   new (storage_.data()) LockCore(other.core().keys());
-  core().holds().take_all(other.core().holds());
+  core().holds().move_all_holds_from(other.core().holds());
 }
 
 BasicLock::BasicLock(BasicLock& source, detail::OwnHolds /*part*/) {
   new (storage_.data()) LockCore(source.core().keys());
-  core().holds().take_calling_thread_holds(source.core().holds());
+  core().holds().move_own_holds_from(source.core().holds());
 }
 
 BasicLock::~BasicLock() { core().~LockCore(); }
 
 BasicLock& BasicLock::operator=(BasicLock&& other) noexcept {
-  if (this != &other) core().take_all(other.core());
+  if (this != &other) core().move_all_holds_from(other.core());
   return *this;
 }
 
@@ -50,20 +50,20 @@ LockCore& BasicLock::core() const noexcept {
 
 void BasicLock::lock() & { lock({}); }
 void BasicLock::lock(const std::stop_token& stop) & {
-  core().lock(LockCore::Access::as_configured, stop);
+  core().lock(LockCore::AccessMode::as_configured, stop);
 }
 bool BasicLock::try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
 bool BasicLock::acquire(Limit limit, const std::stop_token& stop) {
-  return core().try_lock(LockCore::Access::as_configured, limit, stop);
+  return core().try_lock(LockCore::AccessMode::as_configured, limit, stop);
 }
 
 void BasicLock::lock_shared() & { lock_shared({}); }
 void BasicLock::lock_shared(const std::stop_token& stop) & {
-  core().lock(LockCore::Access::shared, stop);
+  core().lock(LockCore::AccessMode::shared, stop);
 }
 bool BasicLock::try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
 bool BasicLock::acquire_shared(Limit limit, const std::stop_token& stop) {
-  return core().try_lock(LockCore::Access::shared, limit, stop);
+  return core().try_lock(LockCore::AccessMode::shared, limit, stop);
 }
 
 void BasicLock::unlock() noexcept { core().unlock(); }

@@ -13,16 +13,16 @@
 
 namespace memcachedlock::detail {
 
-/// The keys of a lock object, and the holds that threads and event loops have on them. The public
-/// operations are documented in BasicLock.
+/// The keys of a lock object, and its holds (one for each successful acquire that has not been
+/// released). The public operations are documented in BasicLock.
 ///
 /// Thread-safe, except for moves and the destructor.
 class LockCore {
  public:
   /// The wait timeout, or nullopt to wait indefinitely.
-  using Limit = std::optional<std::chrono::nanoseconds>;
+  using WaitTimeout = std::optional<std::chrono::nanoseconds>;
   /// Whether an acquire uses LockOptions::mode or forces shared mode.
-  enum class Access { as_configured, shared };
+  enum class AccessMode { as_configured, shared };
 
   explicit LockCore(std::shared_ptr<const LockKeys> keys) noexcept : keys_(std::move(keys)) {}
   ~LockCore() { release_all(); }
@@ -30,15 +30,15 @@ class LockCore {
   LockCore& operator=(const LockCore&) = delete;
 
   /// Releases all holds, then takes over the keys and holds of `other`.
-  void take_all(LockCore& other) noexcept;
+  void move_all_holds_from(LockCore& other) noexcept;
 
   [[nodiscard]] const std::shared_ptr<const LockKeys>& keys() const noexcept { return keys_; }
   [[nodiscard]] HoldTable& holds() const noexcept { return holds_; }
 
-  void lock(Access access, const std::stop_token& stop);
-  [[nodiscard]] bool try_lock(Access access, Limit limit, const std::stop_token& stop);
-  /// Like try_lock(), but throws Overloaded as lock() does.
-  [[nodiscard]] bool lock_within(Limit limit, const std::stop_token& stop);
+  void lock(AccessMode access, const std::stop_token& stop);
+  [[nodiscard]] bool try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop);
+  /// Like try_lock(), but throws Overloaded if LockOptions::max_pending rejects the call.
+  [[nodiscard]] bool lock_within(WaitTimeout limit, const std::stop_token& stop);
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
@@ -50,7 +50,7 @@ class LockCore {
 
   /// Removes the most recent hold that `thread` may release, and returns its leases. Throws
   /// std::system_error if there is no such hold.
-  [[nodiscard]] DetachedHold leave(const ThreadToken& thread, ReleaseMode intent);
+  [[nodiscard]] DetachedHold leave(const ThreadToken& thread, ReleaseMode release_mode);
   /// Returns the leases of the most recent hold that `thread` may release. An element is null if a
   /// fail-open acquire continued without that key. Throws std::system_error if there is no such
   /// hold.
@@ -66,14 +66,14 @@ class LockCore {
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
-  enum class OnOverload { raise, report_busy };
+  enum class OnOverload { raise, report_as_held };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
-  [[nodiscard]] std::optional<RoutedLock> acquire(Access access, Limit limit,
+  [[nodiscard]] std::optional<RoutedLock> acquire(AccessMode access, WaitTimeout limit,
                                                   const std::stop_token& stop,
                                                   OnOverload on_overload);
   /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
   /// several slots.
-  [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
+  [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_mode(AccessMode access) const;
 
   std::shared_ptr<const LockKeys> keys_;
   mutable HoldTable holds_;

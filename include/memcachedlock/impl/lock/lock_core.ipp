@@ -41,7 +41,7 @@ namespace {
 
 // Acquire
 
-void LockCore::lock(Access access, const std::stop_token& stop) {
+void LockCore::lock(AccessMode access, const std::stop_token& stop) {
   const auto blocking_key = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
   if (!blocking_key) return;
 
@@ -51,15 +51,15 @@ void LockCore::lock(Access access, const std::stop_token& stop) {
   raise_timed_out(*blocking_key);
 }
 
-bool LockCore::try_lock(Access access, Limit limit, const std::stop_token& stop) {
-  return !acquire(access, limit, stop, OnOverload::report_busy);
+bool LockCore::try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop) {
+  return !acquire(access, limit, stop, OnOverload::report_as_held);
 }
 
-bool LockCore::lock_within(Limit limit, const std::stop_token& stop) {
-  return !acquire(Access::as_configured, limit, stop, OnOverload::raise);
+bool LockCore::lock_within(WaitTimeout limit, const std::stop_token& stop) {
+  return !acquire(AccessMode::as_configured, limit, stop, OnOverload::raise);
 }
 
-bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& stop) {
+bool lock_within(LockRef lock, LockCore::WaitTimeout limit, const std::stop_token& stop) {
   return lock.core().lock_within(limit, stop);
 }
 
@@ -68,11 +68,11 @@ void raise_if_any_guarded(LockRef lock) {
     raise_if_blocked_by_restart_guard(RoutedLock(spec));
 }
 
-std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
-                                            OnOverload on_overload) {
-  using AdmitResult = HoldTable::NewHold::AdmitResult;
+std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit,
+                                            const std::stop_token& stop, OnOverload on_overload) {
+  using CommitResult = HoldTable::NewHold::CommitResult;
   const ErrnoSaver errno_saver;
-  const auto keys = keys_for(access);
+  const auto keys = keys_in_mode(access);
   ThreadDriver driver(limit, stop);
   HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
@@ -96,32 +96,34 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
     SetAcquire acquire(*keys, new_hold.hold(), driver.wait());
     if (turns) acquire.use_turns(*turns);
 
-    // Enable deadlock detection only where it helps. Only a fail-open lock can break a deadlock, by
-    // continuing without the lock. A wait with a timeout ends by itself. Threads that share this
-    // lock object would stay deadlocked, because admit() below makes them wait for each other
-    // regardless of memcached.
+    // Enable deadlock detection only where it helps. The only way to break a deadlock is to
+    // continue without the lock, which requires a fail-open lock. A wait with a timeout needs no
+    // detection, because it ends by itself. If threads share this lock object, continuing would not
+    // help either, because commit_when_no_conflict() below would still make them wait for each
+    // other.
     const bool may_deadlock = !driver.wait().deadline && !new_hold.is_used_concurrently();
     if (is_fail_open && may_deadlock) acquire.enable_deadlock_detection();
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
 
-    if (turns && !turns->take_if_needed()) {
+    if (turns && !turns->wait_for_turns_if_needed()) {
       new_hold.hold().prepare(keys->specs.size());
       continue;
     }
 
     // Threads that share this lock object must exclude each other even if one of them continued
-    // without the lock in memcached. admit() waits for such a thread. If it released our keys in
-    // order to wait, the loop acquires them again.
-    const AdmitResult admission = new_hold.admit(driver);
-    if (admission == AdmitResult::admitted) return std::nullopt;
-    if (admission == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
+    // without the lock in memcached, so commit_when_no_conflict() waits until such a thread has
+    // unlocked. It releases this call's keys before it waits, and the loop then acquires them
+    // again.
+    const CommitResult commit_result = new_hold.commit_when_no_conflict(driver);
+    if (commit_result == CommitResult::committed) return std::nullopt;
+    if (commit_result == CommitResult::timed_out) return give_up(acquire.blocking_lock());
   }
 }
 
-std::shared_ptr<const LockKeys> LockCore::keys_for(Access access) const {
-  if (access == Access::as_configured) return keys_;
+std::shared_ptr<const LockKeys> LockCore::keys_in_mode(AccessMode access) const {
+  if (access == AccessMode::as_configured) return keys_;
   const LockOptions& options = keys_->first().options;
   if (options.slots > 1) raise_shared_with_slots(options.slots);
   return options.mode == Mode::shared ? keys_ : holds_.as_shared(*keys_);
@@ -151,14 +153,15 @@ void LockCore::unlock() noexcept {
   }
 }
 
-DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode intent) {
-  auto detached = holds_.leave(*keys_, thread, intent);
+DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode) {
+  auto detached = holds_.leave(*keys_, thread, release_mode);
   if (!detached) raise_not_held(keys_->first());
   return *std::move(detached);
 }
 
-/// If several lock objects are destroyed in a row while their server is unresponsive, the
-/// FailFastScope makes only the first one wait for the network timeout.
+/// The FailFastScope makes a release fail at once if its server has failed to respond within the
+/// last second. If several lock objects are destroyed in a row while the server is unresponsive,
+/// only the first one therefore waits for the network timeout.
 void LockCore::release_all() noexcept {
   holds_.open_to_all_threads();
   while (const auto detached = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
@@ -172,10 +175,10 @@ void LockCore::release_all() noexcept {
   }
 }
 
-void LockCore::take_all(LockCore& other) noexcept {
+void LockCore::move_all_holds_from(LockCore& other) noexcept {
   release_all();
   keys_ = other.keys_;
-  holds_.take_all(other.holds_);
+  holds_.move_all_holds_from(other.holds_);
 }
 
 /// If a server is unresponsive, only the first key on that server waits for the network timeout.
@@ -233,7 +236,7 @@ bool LockCore::owns_lock() const {
 std::shared_ptr<LeaseView> LockCore::lease() const {
   return holds_.visit(
       existing_thread_token(), HoldFilter::own_or_handed_over, [&](LockHold* hold, bool is_in_use) {
-        if (hold != nullptr) return hold->view(*keys_);
+        if (hold != nullptr) return hold->lease_view(*keys_);
         return is_in_use ? make_unheld_lease(*keys_, FencingToken::refused()) : nullptr;
       });
 }

@@ -15,8 +15,8 @@
 
 namespace memcachedlock::detail {
 
-/// The immutable keys of a lock object. All have the same options, except in the set that
-/// DeferredWaits builds from the keys of an outer transaction.
+/// The immutable keys of a lock object, each with its options. The options are the same for all
+/// keys, except when DeferredWaits combines the keys of several lock objects into one LockKeys.
 struct LockKeys {
   SmallArray<SharedSpec> specs;  ///< in the order in which all clients lock them
   bool is_set = false;           ///< true for a LockSet, even if it has only one key
@@ -31,14 +31,16 @@ struct LockHold {
   /// Clears the keys and allocates space for `count` of them, including the space that leave()
   /// needs, because a release must not allocate.
   void prepare(std::size_t count);
-  /// Ends this hold and removes it from the ReentryTable. Leases that no other hold of the owner
-  /// uses are put into `leases_to_release`, for the caller to release or reserve. Returns the worst
-  /// release outcome among the other keys.
-  [[nodiscard]] Release leave(ReleaseMode intent) noexcept;
+  /// Ends this hold and removes it from the ReentryTable, which counts the reentrant holds of each
+  /// owner. Leases that no other hold of the owner uses are put into `leases_to_release`, for the
+  /// caller to release or reserve. Returns the worst result among the remaining keys: `lost` if a
+  /// lease was lost, or `unavailable` if the acquire continued without a key.
+  [[nodiscard]] Release leave(ReleaseMode release_mode) noexcept;
   /// Stops counting this call toward LockOptions::max_pending of its keys. If the call has a key's
   /// turn (the in-process substitute for the lock during an outage), the next call gets it.
-  void leave_pending_calls() noexcept;
+  void unregister_pending_calls() noexcept;
 
+  /// Returns whether this process is a forked child, and the hold belongs to its parent.
   [[nodiscard]] bool is_inherited() const noexcept { return generation != process_generation(); }
   /// Returns whether the acquiring thread has another hold, on any lock object. The thread and each
   /// of its holds own one reference to `thread_hold_counter`, so more than two references mean
@@ -52,7 +54,7 @@ struct LockHold {
   [[nodiscard]] bool is_lost() const;
   /// Returns the object that implements the public Lease. Returns null for a single-key lock whose
   /// fail-open acquire continued without the lock.
-  [[nodiscard]] std::shared_ptr<LeaseView> view(const LockKeys& lock_keys);
+  [[nodiscard]] std::shared_ptr<LeaseView> lease_view(const LockKeys& lock_keys);
 
   SmallArray<KeyHold> keys;  ///< in the order of LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leases_to_release;
@@ -66,11 +68,15 @@ struct LockHold {
   /// The thread that may use this hold (platform/thread_identity.hpp). If the pointer is empty or
   /// has expired, any thread may.
   std::weak_ptr<const void> thread;
-  unsigned generation = 0;               ///< process_generation() at the time of the acquire
-  bool is_acquired_async = false;        ///< for an event loop, so the release must not block
-  bool is_exclusive = false;             ///< excludes other threads that use the same lock object
-  std::shared_ptr<LeaseView> set_lease;  ///< created on demand by view()
-  std::vector<std::string> lost_keys;    ///< for LockSet::lost_keys(), which returns a reference
+  unsigned generation = 0;  ///< process_generation() at the time of the acquire
+  /// Whether an event loop acquired the hold, in which case the release must not block.
+  bool is_acquired_async = false;
+  /// Whether the hold is exclusive, as opposed to a shared lock or one slot of a semaphore.
+  bool is_exclusive = false;
+  /// The combined lease of all keys, which lease_view() creates on first use.
+  std::shared_ptr<LeaseView> multi_key_lease;
+  /// The storage for the result of LockSet::lost_keys(), which returns a reference.
+  std::vector<std::string> lost_keys;
 };
 
 /// Returns a placeholder lease that reports the keys as not held, and `token` as the fencing token

@@ -15,8 +15,8 @@ void LockHold::prepare(std::size_t count) {
   std::ranges::fill(keys, KeyHold{});
 }
 
-Release LockHold::leave(ReleaseMode intent) noexcept {
-  set_lease.reset();
+Release LockHold::leave(ReleaseMode release_mode) noexcept {
+  multi_key_lease.reset();
   Release outcome = Release::released;
   for (std::size_t index = 0; index < keys.size(); ++index) {
     const KeyHold& key = keys[index];
@@ -27,7 +27,7 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
     // Check for a loss first, because another thread of the same owner may release the lease as
     // soon as this hold has left the ReentryTable.
     const bool is_lost = is_reentrant && !key.lease->is_held();
-    if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, intent)) {
+    if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, release_mode)) {
       leases_to_release[index] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;
@@ -36,7 +36,7 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
   return outcome;
 }
 
-void LockHold::leave_pending_calls() noexcept {
+void LockHold::unregister_pending_calls() noexcept {
   for (auto& call : pending_calls) call.reset();
   thread_hold_counter.reset();
 }
@@ -51,19 +51,19 @@ bool LockHold::is_lost() const {
                              [](const KeyHold& key) { return key.lease && !key.lease->is_held(); });
 }
 
-std::shared_ptr<LeaseView> LockHold::view(const LockKeys& lock_keys) {
+std::shared_ptr<LeaseView> LockHold::lease_view(const LockKeys& lock_keys) {
   if (keys.size() == 1 && (keys[0].lease || !lock_keys.is_set)) return keys[0].lease;
-  if (!set_lease) {
-    std::vector<SetLease::Part> parts;
+  if (!multi_key_lease) {
+    std::vector<SetLease::KeyWithLease> parts;
     for (std::size_t index = 0; index < keys.size(); ++index)
       parts.push_back({lock_keys.specs[index], keys[index].lease});
-    set_lease = std::make_shared<SetLease>(std::move(parts), FencingToken{});
+    multi_key_lease = std::make_shared<SetLease>(std::move(parts), FencingToken{});
   }
-  return set_lease;
+  return multi_key_lease;
 }
 
 std::shared_ptr<LeaseView> make_unheld_lease(const LockKeys& keys, FencingToken token) {
-  std::vector<SetLease::Part> parts;
+  std::vector<SetLease::KeyWithLease> parts;
   for (const SharedSpec& spec : keys.specs) parts.push_back({spec, nullptr});
   return std::make_shared<SetLease>(std::move(parts), token);
 }

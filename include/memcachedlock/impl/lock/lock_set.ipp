@@ -49,18 +49,18 @@ LockCore& LockSet::core() const noexcept { return state_->core; }
 
 void LockSet::lock() & { lock({}); }
 void LockSet::lock(const std::stop_token& stop) & {
-  core().lock(LockCore::Access::as_configured, stop);
+  core().lock(LockCore::AccessMode::as_configured, stop);
 }
 bool LockSet::try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
 bool LockSet::acquire(Limit limit, const std::stop_token& stop) {
-  return core().try_lock(LockCore::Access::as_configured, limit, stop);
+  return core().try_lock(LockCore::AccessMode::as_configured, limit, stop);
 }
 
 void LockSet::lock_shared(const std::stop_token& stop) & {
-  core().lock(LockCore::Access::shared, stop);
+  core().lock(LockCore::AccessMode::shared, stop);
 }
 bool LockSet::acquire_shared(Limit limit, const std::stop_token& stop) {
-  return core().try_lock(LockCore::Access::shared, limit, stop);
+  return core().try_lock(LockCore::AccessMode::shared, limit, stop);
 }
 
 void LockSet::unlock() noexcept { core().unlock(); }

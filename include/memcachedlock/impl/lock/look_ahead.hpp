@@ -1,5 +1,5 @@
-// Reads ahead the records (the queues in memcached) of the keys that a waiter will need next. For a
-// majority lock, these include the same key on the other servers.
+// While a multi-key acquire waits for one key, this file reads the memcached items of the keys that
+// it will need next. For a majority lock, these include the same key on the other servers.
 #pragma once
 
 #include <span>
@@ -13,9 +13,9 @@
 
 namespace memcachedlock::detail {
 
-class ReadAhead final : public Scheduler::Task {
+class ReadAheadTask final : public Scheduler::Task {
  public:
-  explicit ReadAhead(std::vector<RoutedLock> locks) : locks_(std::move(locks)) {}
+  explicit ReadAheadTask(std::vector<RoutedLock> locks) : locks_(std::move(locks)) {}
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
     const ProbingScope probing_scope(locks_.front()->cluster, CallerKind::fail_open);
@@ -28,7 +28,7 @@ class ReadAhead final : public Scheduler::Task {
           (void)observe_entries(locks_[index], *record, Clock::now());
       }
     } catch (const std::exception&) {
-      // The acquire reports the error itself if it needs this server.
+      // Ignore the error. If the acquire later needs this server, its own request reports it.
     }
     return std::nullopt;
   }
@@ -37,23 +37,27 @@ class ReadAhead final : public Scheduler::Task {
   const std::vector<RoutedLock> locks_;  // all on the same server
 };
 
-/// Shortens the wait for a crashed process that held several keys. A waiter times a holder's lease
-/// from when it first sees the holder (waiting/entry_observations.hpp), so it would otherwise wait
-/// out one lease per key. Reading the later keys now, in the background, lets those times overlap.
+/// Shortens the wait for a crashed process that held several keys. A waiter considers a holder's
+/// lease expired once it has observed that holder for a full lease duration
+/// (waiting/entry_observations.hpp). If it first read each key only after it got the previous one,
+/// it would wait one lease duration per key. Reading the later keys now, in the background, starts
+/// all of these timers together.
+///
 /// `keys` starts with the key being waited for. At most Server::max_locks_per_request keys are
 /// read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
-  const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
-  GroupedBy<Server, RoutedLock> by_server;
+  const std::size_t replica_count = keys.front()->is_majority() ? max_replicas : 1;
+  GroupedBy<Server, RoutedLock> locks_by_server;
   for (std::size_t index = 1;
-       index < keys.size() * replicas && index <= Server::max_locks_per_request; ++index) {
-    const SharedSpec& key = keys[index / replicas];
-    const RoutedLock lock(replicas > 1 ? key->replica(index % replicas, RestartGuard::off) : key);
-    group_of(lock.server(), by_server).push_back(lock);
+       index < keys.size() * replica_count && index <= Server::max_locks_per_request; ++index) {
+    const SharedSpec& key = keys[index / replica_count];
+    const RoutedLock lock(replica_count > 1 ? key->replica(index % replica_count, RestartGuard::off)
+                                            : key);
+    group_of(lock.server(), locks_by_server).push_back(lock);
   }
   const auto now = Clock::now();
-  for (auto& [server, locks] : by_server) {
-    server->acquire_scheduler().schedule(std::make_shared<ReadAhead>(std::move(locks)),
+  for (auto& [server, locks] : locks_by_server) {
+    server->acquire_scheduler().schedule(std::make_shared<ReadAheadTask>(std::move(locks)),
                                          Scheduler::Times::low_priority(now));
   }
 } catch (const std::exception&) {

@@ -13,7 +13,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Warns if the effective options of `spec` ignore the `max_hold` that the application has set.
+/// Warns if the application has set `max_hold` but the lock ignores it, because its lease is not
+/// renewed.
 void warn_if_max_hold_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
   if (max_hold == spec->options.max_hold) return;
   RoutedLock(spec).warn(
@@ -57,11 +58,12 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                  keys.size(), LockSet::max_keys));
   }
 
-  // A provisional lease is a short initial lease that is extended later. A large set takes several
-  // requests to acquire, so lengthen that lease, or the first key could expire before the last is
-  // held.
-  const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
-  if (first_lease.is_provisional) first_lease.length *= requests;
+  // with_zlock() may start with a short (provisional) lease that is extended later. A large set
+  // takes several requests to acquire, so multiply that lease by the number of requests. Otherwise,
+  // the first key could expire before the last one is held.
+  const auto request_count =
+      static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
+  if (first_lease.is_provisional) first_lease.length *= request_count;
 
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(by_item.size()), true};

@@ -10,14 +10,15 @@
 
 namespace memcachedlock::detail {
 
-/// Registers the hold among the pending calls of all its keys. If a key has reached `max_pending`,
-/// undoes the registrations, reports the overload and returns that key. Does not contact memcached.
+/// Counts this call toward the `max_pending` limit of each of its keys. If a key has reached the
+/// limit, undoes the counting, reports the overload and returns that key. Does not contact
+/// memcached.
 [[nodiscard]] std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hold,
                                                            const WaitContext& wait);
 
-/// Call this when a multi-key acquire holds some keys and waits for `contended`. If the server of
-/// `contended` is slow, this may open its circuit breaker, so that fail-open locks bypass the
-/// server.
-void note_multi_key_wait(const RoutedLock& contended);
+/// Call this when a multi-key acquire holds some keys and waits for `contended_lock`. If the server
+/// of `contended_lock` is slow, this may open its circuit breaker, so that fail-open locks bypass
+/// the server.
+void note_multi_key_wait(const RoutedLock& contended_lock);
 
 }  // namespace memcachedlock::detail

@@ -25,9 +25,9 @@ namespace memcachedlock::detail {
 /// keys and starts over.
 class SetAcquire final : public Operation {
  public:
-  /// Stores the acquired keys in `hold`. Skips keys that `hold` already marks as unprotected,
-  /// because an enclosing acquire continued without them. Keeps references to all three arguments.
-  /// Does not contact memcached.
+  /// Stores the acquired keys in `hold`. Skips keys that `hold` already marks as `unprotected`,
+  /// which means that an enclosing fail-open acquire continued without locking them. Keeps
+  /// references to all three arguments. Does not contact memcached.
   SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait);
   /// Releases all keys unless the acquire has succeeded. An asynchronous acquire releases them in
   /// the background.
@@ -35,9 +35,9 @@ class SetAcquire final : public Operation {
 
   /// Enables deadlock detection, which lets the acquire proceed without a key whose holder is
   /// waiting for the calling thread. Call it only for a blocking acquire, before the first step.
-  void enable_deadlock_detection() noexcept { detects_deadlocks_ = true; }
-  /// Lets `turns`, which orders this process's calls during an outage, observe each step of each
-  /// key's acquire. Call it only before the first step.
+  void enable_deadlock_detection() noexcept { should_detect_deadlocks_ = true; }
+  /// Reports each step of each key's acquire to `turns`, which makes this process's calls run one
+  /// at a time during an outage. Call it only before the first step.
   void use_turns(Turns& turns) noexcept { turns_ = &turns; }
 
   std::optional<NextStep> step(bool cancelled) override;
@@ -59,28 +59,28 @@ class SetAcquire final : public Operation {
   struct NoAcquire {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
-  struct KeyState {
+  struct KeyAcquireState {
     std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
-    KeyAcquire* acquire = nullptr;  ///< points into `storage` while it is in progress
+    KeyAcquire* acquire = nullptr;  ///< points into `storage`; null unless in progress
     bool is_skipped = false;        ///< an outer acquire continued without this key
   };
 
   std::optional<NextStep> begin_next_key();
   void begin_key_acquire(std::size_t key);
   std::optional<NextStep> prefetch();
-  std::optional<NextStep> step_key(bool cancelled);
-  std::optional<NextStep> keep_waiting(NextStep next_step);
+  std::optional<NextStep> step_current_key(bool cancelled);
+  std::optional<NextStep> continue_wait_for_key(NextStep next_step);
   std::optional<NextStep> begin_extension();
   std::optional<NextStep> step_extension();
   std::optional<NextStep> finish();
-  std::optional<NextStep> start_over(Clock::time_point restart_at);
+  std::optional<NextStep> release_all_and_restart(Clock::time_point restart_at);
   std::optional<NextStep> step_roll_back();
 
   /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
   /// proceeds without the current key.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
-  /// Periodically calls look_ahead() to read the keys after the current one. Returns the time of
-  /// the next read.
+  /// Periodically calls look_ahead(), which reads the keys after the current one so that the leases
+  /// of crashed holders are timed concurrently. Returns the time of the next read.
   Clock::time_point read_ahead_if_due();
   void schedule_extension(const KeyHold& key);
   [[nodiscard]] bool needs_final_extension() const;
@@ -94,25 +94,29 @@ class SetAcquire final : public Operation {
   const LockKeys& keys_;
   LockHold& hold_;
   WaitContext& wait_;
-  SmallArray<KeyState> key_states_;
+  SmallArray<KeyAcquireState> key_states_;
   Phase phase_ = Phase::acquire;
-  std::size_t current_key_ = 0;  // the first key that is not held yet
+  std::size_t current_key_index_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
   std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> prefetch_batches_;
-  Clock::time_point started_at_{};  // when the acquires of the remaining keys started
-  bool is_waiting_ = false;         // the current key has needed more than one step
-  bool has_waited_ = false;         // a holder or the restart guard blocked a key in this round
-  Clock::time_point looked_ahead_at_{};
-  Clock::time_point extend_at_ = Clock::time_point::max();
+  // When the acquires of the keys from `current_key_index_` on were started.
+  Clock::time_point key_acquires_started_at_{};
+  // Whether the current key's acquire has needed more than one step.
+  bool is_waiting_for_current_key_ = false;
+  // Whether any key had to wait, for another holder or after a server restart, since the acquire
+  // began or last started over.
+  bool has_waited_for_any_key_ = false;
+  Clock::time_point last_read_ahead_at_{};
+  Clock::time_point next_extension_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
   std::optional<ReleaseOperation> rollback_release_;
   Clock::time_point paused_until_{};
-  bool is_last_round_ = false;
-  bool detects_deadlocks_ = false;
-  std::optional<DeadlockWatch> deadlock_watch_;  // watches the wait for the current key
+  bool has_restarted_after_timeout_ = false;
+  bool should_detect_deadlocks_ = false;
+  std::optional<DeadlockWatch> deadlock_watch_;  // detects deadlocks on the current key
 };
 
 }  // namespace memcachedlock::detail

@@ -13,16 +13,18 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether a fail-closed lock has used up more of this key's lease than the round trips to
-/// acquire the key explain. That happens if the acquire went on to wait for another key, or for the
-/// same key on a second server (for a majority lock, or during a server list change).
+/// Returns whether noticeably more of this key's lease has elapsed than a few round trips would
+/// take. That happens if the acquire got this key and then waited for another key, or for the same
+/// key on a second server (for a majority lock, or during a server list change). Always returns
+/// false for a fail-open lock, which is not promised a full lease.
 bool is_lease_partly_used(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
-  const std::chrono::milliseconds length = key.lease->last_lease_length();
+  const std::chrono::milliseconds lease_length = key.lease->last_lease_length();
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
-  return length - key.lease->remaining() >
-         std::min<Clock::duration>(lease_tolerance(length) + round_trip_allowance, length / 2);
+  return lease_length - key.lease->remaining() >
+         std::min<Clock::duration>(lease_tolerance(lease_length) + round_trip_allowance,
+                                   lease_length / 2);
 }
 
 }  // namespace
@@ -32,8 +34,8 @@ SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait)
   for (std::size_t key = 0; key < key_states_.size(); ++key) {
     key_states_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
   }
-  const auto first = begin_next_key();
-  server_ = first ? first->server : &blocking_lock().server();
+  const auto first_step = begin_next_key();
+  server_ = first_step ? first_step->server : &blocking_lock().server();
 }
 
 SetAcquire::~SetAcquire() {
@@ -42,8 +44,8 @@ SetAcquire::~SetAcquire() {
 
 void SetAcquire::abandon() noexcept {
   if (has_succeeded()) return;
-  if (current_key_ < key_states_.size() && key_states_[current_key_].acquire != nullptr)
-    key_states_[current_key_].acquire->give_up(GiveUp::cancelled);
+  if (current_key_index_ < key_states_.size() && key_states_[current_key_index_].acquire != nullptr)
+    key_states_[current_key_index_].acquire->give_up(GiveUp::cancelled);
   roll_back();
 }
 
@@ -55,7 +57,7 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
       next_step = prefetch();
       break;
     case Phase::acquire:
-      next_step = step_key(cancelled);
+      next_step = step_current_key(cancelled);
       break;
     case Phase::extend:
       next_step = step_extension();
@@ -76,33 +78,36 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
 }
 
 /// Starts the acquires of all remaining keys at once, so that the uncontended keys on one server
-/// share a single round trip. Majority keys are started one at a time.
+/// share a single round trip. The keys of a majority lock are started one at a time.
 std::optional<NextStep> SetAcquire::begin_next_key() {
-  while (current_key_ < key_states_.size() && key_states_[current_key_].is_skipped) ++current_key_;
-  if (current_key_ == key_states_.size())
+  while (current_key_index_ < key_states_.size() && key_states_[current_key_index_].is_skipped)
+    ++current_key_index_;
+  if (current_key_index_ == key_states_.size())
     return needs_final_extension() ? begin_extension() : finish();
   phase_ = Phase::acquire;
-  is_waiting_ = false;
-  const KeyState& key_state = key_states_[current_key_];
+  is_waiting_for_current_key_ = false;
+  const KeyAcquireState& key_state = key_states_[current_key_index_];
   if (key_state.acquire != nullptr) return NextStep::now_at(key_state.acquire->server());
 
-  const std::size_t end_key = keys_.first().is_majority() ? current_key_ + 1 : key_states_.size();
-  for (std::size_t key = current_key_; key < end_key; ++key) begin_key_acquire(key);
-  started_at_ = key_state.acquire->started();
-  if (end_key - current_key_ > 1) phase_ = Phase::prefetch;
-  return NextStep{started_at_, &key_state.acquire->server()};
+  const std::size_t end_key =
+      keys_.first().is_majority() ? current_key_index_ + 1 : key_states_.size();
+  for (std::size_t key = current_key_index_; key < end_key; ++key) begin_key_acquire(key);
+  key_acquires_started_at_ = key_state.acquire->started();
+  if (end_key - current_key_index_ > 1) phase_ = Phase::prefetch;
+  return NextStep{key_acquires_started_at_, &key_state.acquire->server()};
 }
 
-/// Returns whether the leases must be extended before the acquire returns, because the holder of a
-/// fail-closed lock is promised its full `timeout` (PROTOCOL.md, "Rules of leases").
+/// Returns whether the leases must be extended before the acquire returns. The holder of a
+/// fail-closed lock is promised a lease of the full `timeout`, but the keys that were acquired
+/// first have used up part of theirs during the wait (PROTOCOL.md, "Rules of leases").
 bool SetAcquire::needs_final_extension() const {
-  if (has_waited_ && key_states_.size() > 1) return true;
-  const bool may_have_aged = has_waited_ || keys_.first().is_majority();
-  return may_have_aged && std::ranges::any_of(hold_.keys, is_lease_partly_used);
+  if (has_waited_for_any_key_ && key_states_.size() > 1) return true;
+  const bool may_be_partly_used = has_waited_for_any_key_ || keys_.first().is_majority();
+  return may_be_partly_used && std::ranges::any_of(hold_.keys, is_lease_partly_used);
 }
 
 void SetAcquire::begin_key_acquire(std::size_t key) {
-  KeyState& key_state = key_states_[key];
+  KeyAcquireState& key_state = key_states_[key];
   const SharedSpec& spec = keys_.specs[key];
   if (key_state.is_skipped) return;
   if (spec->is_majority()) {
@@ -115,7 +120,7 @@ void SetAcquire::begin_key_acquire(std::size_t key) {
 /// Sends the first requests of all keys on one server as a batch. Each step handles one server.
 std::optional<NextStep> SetAcquire::prefetch() {
   if (prefetch_batches_.empty()) {
-    for (KeyState& key_state : std::span(key_states_).subspan(current_key_)) {
+    for (KeyAcquireState& key_state : std::span(key_states_).subspan(current_key_index_)) {
       auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
       Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
       if (contender != nullptr) group_of(acquire->server(), prefetch_batches_).push_back(contender);
@@ -124,7 +129,7 @@ std::optional<NextStep> SetAcquire::prefetch() {
   if (!prefetch_batches_.empty() && prefetch_batches_.front().first == server_) {
     const NoCancellation no_cancellation;
     // If one request gets no response, the remaining ones fail without being sent.
-    const FailFastScope scope(started_at_);
+    const FailFastScope scope(key_acquires_started_at_);
     const unsigned generation = process_generation();
     const bool has_response = Contender::prefetch(*server_, prefetch_batches_.front().second);
     prefetch_batches_.erase(prefetch_batches_.begin());
@@ -134,24 +139,26 @@ std::optional<NextStep> SetAcquire::prefetch() {
   }
   if (!prefetch_batches_.empty()) return NextStep::now_at(*prefetch_batches_.front().first);
   phase_ = Phase::acquire;
-  return NextStep::now_at(key_states_[current_key_].acquire->server());
+  return NextStep::now_at(key_states_[current_key_index_].acquire->server());
 }
 
-std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
-  if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
-  KeyAcquire& acquire = *key_states_[current_key_].acquire;
-  if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(current_key_, acquire);
+std::optional<NextStep> SetAcquire::step_current_key(bool cancelled) {
+  if (is_waiting_for_current_key_ && Clock::now() >= next_extension_at_) return begin_extension();
+  KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
+  if (turns_ != nullptr && !is_waiting_for_current_key_)
+    turns_->before_acquire(current_key_index_, acquire);
   std::optional<NextStep> next_step;
   {
     // Keys that were not part of the initial batch send their requests one by one. If the server is
     // unresponsive, the FailFastScope makes them fail at once after the first network timeout.
     std::optional<FailFastScope> scope;
-    if (!is_waiting_ && key_states_.size() > 1) scope.emplace(started_at_);
+    if (!is_waiting_for_current_key_ && key_states_.size() > 1)
+      scope.emplace(key_acquires_started_at_);
     next_step = acquire.step(cancelled);
   }
-  if (turns_ != nullptr) turns_->after_step(current_key_, acquire, next_step);
-  if (next_step && detects_deadlocks_) next_step = watch_for_deadlock(*next_step);
-  if (next_step) return keep_waiting(*next_step);
+  if (turns_ != nullptr) turns_->after_step(current_key_index_, acquire, next_step);
+  if (next_step && should_detect_deadlocks_) next_step = watch_for_deadlock(*next_step);
+  if (next_step) return continue_wait_for_key(*next_step);
 
   deadlock_watch_.reset();
   if (acquire.result().kind == KeyHold::Kind::none) {
@@ -159,34 +166,35 @@ std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
     phase_ = Phase::roll_back;
     return step_roll_back();
   }
-  hold_.keys[current_key_] = acquire.result();
-  end_key_acquire(current_key_);
-  if (key_states_.size() > 1) schedule_extension(hold_.keys[current_key_]);
-  ++current_key_;
+  hold_.keys[current_key_index_] = acquire.result();
+  end_key_acquire(current_key_index_);
+  if (key_states_.size() > 1) schedule_extension(hold_.keys[current_key_index_]);
+  ++current_key_index_;
   return begin_next_key();
 }
 
-std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
-  KeyAcquire& acquire = *key_states_[current_key_].acquire;
-  if (!std::exchange(is_waiting_, true)) end_key_acquires_from(current_key_ + 1);
+std::optional<NextStep> SetAcquire::continue_wait_for_key(NextStep next_step) {
+  KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
+  if (!std::exchange(is_waiting_for_current_key_, true))
+    end_key_acquires_from(current_key_index_ + 1);
   const auto restart_guard_end = acquire.guarded_until();
-  has_waited_ = has_waited_ || acquire.is_contended() || restart_guard_end;
+  has_waited_for_any_key_ = has_waited_for_any_key_ || acquire.is_contended() || restart_guard_end;
   if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, read_ahead_if_due());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
   // The current key's server has restarted or is down. Release the keys that are already held, so
   // that this wait does not block keys on other servers.
-  if (restart_guard_end) return start_over(*restart_guard_end);
+  if (restart_guard_end) return release_all_and_restart(*restart_guard_end);
 
   if (acquire.is_contended()) note_multi_key_wait(acquire.blocking_lock());
   next_step.due =
-      std::min<Clock::time_point>({next_step.due, extend_at_, Clock::now() + max_sleep});
+      std::min<Clock::time_point>({next_step.due, next_extension_at_, Clock::now() + max_sleep});
   return next_step;
 }
 
 std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
-  KeyAcquire& acquire = *key_states_[current_key_].acquire;
+  KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
   if (!acquire.is_contended()) return next_step;
-  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[current_key_], hold_.keys);
+  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[current_key_index_], hold_.keys);
 
   if (const auto cycle = deadlock_watch_->check()) {
     acquire.proceed_after_deadlock(*cycle);
@@ -197,23 +205,24 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
 }
 
 Clock::time_point SetAcquire::read_ahead_if_due() {
-  if (current_key_ + 1 == key_states_.size() && !keys_.first().is_majority())
+  if (current_key_index_ + 1 == key_states_.size() && !keys_.first().is_majority())
     return Clock::time_point::max();
   constexpr auto period = Backoff::max_pause_of_first_waiter;
-  const auto due = std::max(started_at_ + period / 4, looked_ahead_at_ + period);
+  const auto due = std::max(key_acquires_started_at_ + period / 4, last_read_ahead_at_ + period);
   if (Clock::now() < due) return due;
-  look_ahead(std::span(keys_.specs).subspan(current_key_));
-  looked_ahead_at_ = Clock::now();
-  return looked_ahead_at_ + period;
+  look_ahead(std::span(keys_.specs).subspan(current_key_index_));
+  last_read_ahead_at_ = Clock::now();
+  return last_read_ahead_at_ + period;
 }
 
 void SetAcquire::schedule_extension(const KeyHold& key) {
-  if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_time(*key.lease));
+  if (key.is_locked())
+    next_extension_at_ = std::min(next_extension_at_, next_extension_time(*key.lease));
 }
 
-/// Starts to extend the leases acquired so far. Skips a reentered key that is renewed
-/// automatically, because extending it here would let it outlive the LockOptions::max_hold of the
-/// outer acquire.
+/// Starts to extend the leases acquired so far. Skips a key that an enclosing acquire already holds
+/// and renews in the background, because extending it here would keep it locked beyond the
+/// LockOptions::max_hold of that enclosing acquire.
 std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
@@ -232,7 +241,7 @@ std::optional<NextStep> SetAcquire::begin_extension() {
 
 std::optional<NextStep> SetAcquire::step_extension() {
   if (wait_.mode != WaitMode::event_loop) extension_->run();
-  if (Server* const next = extension_->step(*server_)) return NextStep::now_at(*next);
+  if (Server* const next_server = extension_->step(*server_)) return NextStep::now_at(*next_server);
 
   bool has_partly_used_lease = false;
   try {
@@ -241,13 +250,14 @@ std::optional<NextStep> SetAcquire::step_extension() {
     has_partly_used_lease = std::ranges::any_of(hold_.keys, is_lease_partly_used);
   }
   extension_.reset();
-  if (!are_acquired_leases_valid()) return start_over({});
-  if (current_key_ == key_states_.size()) return has_partly_used_lease ? start_over({}) : finish();
+  if (!are_acquired_leases_valid()) return release_all_and_restart({});
+  if (current_key_index_ == key_states_.size())
+    return has_partly_used_lease ? release_all_and_restart({}) : finish();
 
-  extend_at_ = Clock::time_point::max();
+  next_extension_at_ = Clock::time_point::max();
   for (const KeyHold& key : hold_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
-  return NextStep::now_at(key_states_[current_key_].acquire->server());
+  return NextStep::now_at(key_states_[current_key_index_].acquire->server());
 }
 
 bool SetAcquire::are_acquired_leases_valid() const {
@@ -262,7 +272,7 @@ bool SetAcquire::are_acquired_leases_valid() const {
 /// keys are held.
 std::optional<NextStep> SetAcquire::finish() {
   if (key_states_.size() > 1 || phase_ == Phase::extend) {
-    if (!are_acquired_leases_valid()) return start_over({});
+    if (!are_acquired_leases_valid()) return release_all_and_restart({});
     for (const KeyHold& key : hold_.keys) {
       if (key.kind != KeyHold::Kind::acquired) continue;
       key.lease->set_at_least_end(Clock::now() + keys_.first().options.at_least);
@@ -273,28 +283,29 @@ std::optional<NextStep> SetAcquire::finish() {
   return std::nullopt;
 }
 
-/// Releases all keys and restarts the acquire, no earlier than `restart_at`. If the wait has
-/// already timed out, it restarts one last time, so that the error can name the key that is
-/// contended.
-std::optional<NextStep> SetAcquire::start_over(Clock::time_point restart_at) {
-  if (current_key_ < key_states_.size()) key_states_[current_key_].acquire->give_up(GiveUp::lost);
+/// Releases all keys and restarts the acquire, no earlier than `restart_at`. If the wait timeout
+/// has already passed, the acquire still restarts one last time. That pass finds a key that is held
+/// by someone else, which the TimedOut error can then name.
+std::optional<NextStep> SetAcquire::release_all_and_restart(Clock::time_point restart_at) {
+  if (current_key_index_ < key_states_.size())
+    key_states_[current_key_index_].acquire->give_up(GiveUp::lost);
   roll_back();
-  if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
+  if (std::exchange(has_restarted_after_timeout_, wait_.is_over())) return std::nullopt;
   phase_ = Phase::pause;
   paused_until_ = restart_at;
   return NextStep::now_at(*server_);
 }
 
 void SetAcquire::end_key_acquire(std::size_t key) noexcept {
-  KeyState& key_state = key_states_[key];
+  KeyAcquireState& key_state = key_states_[key];
   if (key_state.acquire == nullptr) return;
   if (wait_.mode == WaitMode::event_loop) key_state.acquire->abandon();
   key_state.acquire = nullptr;
   key_state.storage.emplace<NoAcquire>();
 }
 
-/// Ends the unfinished acquires from index `key` on, so that other clients can get those keys at
-/// once.
+/// Ends the unfinished acquires of the keys from index `key` on, and releases any of these keys
+/// that were already granted, so that other clients can get them at once.
 void SetAcquire::end_key_acquires_from(std::size_t key) noexcept {
   if (wait_.mode != WaitMode::event_loop) {
     for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
@@ -302,25 +313,27 @@ void SetAcquire::end_key_acquires_from(std::size_t key) noexcept {
   for (; key < key_states_.size(); ++key) end_key_acquire(key);
 }
 
-/// Releases the keys on `target_server`, from index `key` on, that the initial batch (prefetch())
-/// acquired ahead of their order. Returns another server that still has such keys, or null.
+/// The initial batch (prefetch()) requests all keys at once, so it may get a key although an
+/// earlier one is contended. Holding such a key during the wait could deadlock. This function
+/// releases those on `target_server`, from index `key` on. Returns another server that still has
+/// such keys, or null.
 Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) noexcept try {
-  std::vector<Contender*> granted;
-  Server* next = nullptr;
-  for (KeyState& key_state : std::span(key_states_).subspan(key)) {
+  std::vector<Contender*> granted_contenders;
+  Server* next_server = nullptr;
+  for (KeyAcquireState& key_state : std::span(key_states_).subspan(key)) {
     auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
     Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
     if (contender == nullptr) continue;
     if (&acquire->server() == &target_server) {
-      granted.push_back(contender);
+      granted_contenders.push_back(contender);
     } else {
-      next = &acquire->server();
+      next_server = &acquire->server();
     }
   }
   const NoCancellation no_cancellation;
-  for_each_chunk(granted, Server::max_locks_per_request,
+  for_each_chunk(granted_contenders, Server::max_locks_per_request,
                  [&](const auto part) { Contender::release_prefetched(target_server, part); });
-  return next;
+  return next_server;
 } catch (const std::bad_alloc&) {
   // Out of memory. The destructor of each key's acquire releases its key in the background instead.
   return nullptr;
@@ -331,20 +344,22 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) n
 std::optional<NextStep> SetAcquire::step_roll_back() {
   if (wait_.mode == WaitMode::event_loop && key_states_.size() > 1) {
     if (!rollback_release_) {
-      if (Server* const next = release_prefetched(current_key_, *server_))
-        return NextStep::now_at(*next);
-      end_key_acquires_from(current_key_);
+      if (Server* const next_server = release_prefetched(current_key_index_, *server_))
+        return NextStep::now_at(*next_server);
+      end_key_acquires_from(current_key_index_);
       clear_hold();
       rollback_release_.emplace(hold_.leases_to_release, ReleaseOptions{.honor_at_least = false});
       std::ranges::fill(hold_.leases_to_release, nullptr);
     }
-    if (Server* const next = rollback_release_->step(*server_)) return NextStep::now_at(*next);
+    if (Server* const next_server = rollback_release_->step(*server_))
+      return NextStep::now_at(*next_server);
   }
   roll_back();
   return std::nullopt;
 }
 
-/// Clears the keys of the hold, and moves the leases that need releasing to `hold_.leaving`.
+/// Clears the keys of the hold, and moves the leases that need releasing to
+/// `hold_.leases_to_release`.
 void SetAcquire::clear_hold() noexcept {
   if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked))
     (void)hold_.leave(ReleaseMode::to_release);
@@ -366,9 +381,9 @@ void SetAcquire::roll_back() noexcept {
   const Await await = wait_.mode == WaitMode::event_loop ? Await::never : Await::always;
   (void)release(hold_.leases_to_release, {.await = await, .honor_at_least = false});
   std::ranges::fill(hold_.leases_to_release, nullptr);
-  current_key_ = 0;
-  has_waited_ = false;
-  extend_at_ = Clock::time_point::max();
+  current_key_index_ = 0;
+  has_waited_for_any_key_ = false;
+  next_extension_at_ = Clock::time_point::max();
 }
 
 }  // namespace memcachedlock::detail

@@ -17,13 +17,13 @@ namespace memcachedlock::detail {
 /// The combined lease of several keys, which is held only while all of their leases are held.
 class SetLease final : public LeaseView {
  public:
-  struct Part {
+  struct KeyWithLease {
     SharedSpec spec;
     std::shared_ptr<KeyLease> lease;  ///< null if the caller does not have this key
   };
-  /// `missing_token` is the fencing token to report for keys without a lease.
-  SetLease(std::vector<Part> parts, FencingToken missing_token)
-      : parts_(std::move(parts)), missing_token_(missing_token) {}
+  /// `token_for_unheld_keys` is the fencing token to report for keys without a lease.
+  SetLease(std::vector<KeyWithLease> parts, FencingToken token_for_unheld_keys)
+      : parts_(std::move(parts)), token_for_unheld_keys_(token_for_unheld_keys) {}
 
   [[nodiscard]] const LockSpec& spec() const noexcept override { return *parts_.front().spec; }
   [[nodiscard]] bool is_held() const override;
@@ -38,9 +38,9 @@ class SetLease final : public LeaseView {
   void waive_at_least() noexcept override;
 
  private:
-  const std::vector<Part> parts_;
-  const FencingToken missing_token_;
-  const unsigned generation_ = process_generation();
+  const std::vector<KeyWithLease> parts_;
+  const FencingToken token_for_unheld_keys_;
+  const unsigned process_generation_ = process_generation();
   Mutex mutex_;
   std::optional<ProcessStopSource> loss_stop_source_ MCL_GUARDED_BY(mutex_);
 };

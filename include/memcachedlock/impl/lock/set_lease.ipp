@@ -12,62 +12,63 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 void raise_unknown_key(std::string_view key) {
-  const Key unknown({}, {}, key);
-  throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", unknown.text()),
-                   unknown.text());
+  const Key unknown_key({}, {}, key);
+  throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", unknown_key.text()),
+                   unknown_key.text());
 }
 
 bool SetLease::is_held() const {
-  return std::ranges::all_of(parts_,
-                             [](const Part& part) { return part.lease && part.lease->is_held(); });
+  return std::ranges::all_of(
+      parts_, [](const KeyWithLease& part) { return part.lease && part.lease->is_held(); });
 }
 
 milliseconds SetLease::remaining() const {
   milliseconds shortest = milliseconds::max();
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     shortest = std::min(shortest, part.lease ? part.lease->remaining() : milliseconds(0));
   }
   return shortest;
 }
 
 FencingToken SetLease::only_token() const {
-  if (parts_.size() == 1 || missing_token_) return token_of(spec().key.given());
+  if (parts_.size() == 1 || token_for_unheld_keys_) return token_of(spec().key.given());
   throw InvalidKey(
       fmt::format("this lease covers {} keys, each with its own fencing token; specify the key",
                   parts_.size()));
 }
 
 FencingToken SetLease::token_of(std::string_view key) const {
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (part.spec->key.given() == key)
-      return part.lease ? part.lease->only_token() : missing_token_;
+      return part.lease ? part.lease->only_token() : token_for_unheld_keys_;
   }
   raise_unknown_key(key);
 }
 
 std::map<std::string, FencingToken> SetLease::fencing_tokens() const {
   std::map<std::string, FencingToken> tokens;
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (part.lease) {
       tokens.merge(part.lease->fencing_tokens());
     } else {
-      tokens.emplace(part.spec->key.given(), missing_token_);
+      tokens.emplace(part.spec->key.given(), token_for_unheld_keys_);
     }
   }
   return tokens;
 }
 
 bool SetLease::is_reporting_loss() const {
-  return std::ranges::any_of(
-      parts_, [](const Part& part) { return part.lease && part.lease->is_reporting_loss(); });
+  return std::ranges::any_of(parts_, [](const KeyWithLease& part) {
+    return part.lease && part.lease->is_reporting_loss();
+  });
 }
 
-/// Returns the advice for the error message about a lost lease. If several keys were lost, prefers
-/// one that expired while its holder was blocked waiting for that same key, because that wait is
-/// also why the other keys expired.
+/// Returns the advice to append to the error message about a lost lease. If several keys were lost,
+/// prefers one that expired while the thread was blocked trying to lock it a second time. That
+/// self-deadlock is the root cause, and the other keys expired only because the thread was blocked.
 const char* SetLease::loss_advice() const noexcept {
   const KeyLease* lost = nullptr;
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (!part.lease || part.lease->is_inherited() || !part.lease->was_lost()) continue;
     if (lost == nullptr || part.lease->self_wait.advice != nullptr) lost = part.lease.get();
   }
@@ -75,29 +76,31 @@ const char* SetLease::loss_advice() const noexcept {
 }
 
 void SetLease::warn_if_lost() noexcept {
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (part.lease) part.lease->warn_if_lost();
   }
 }
 
 void SetLease::waive_at_least() noexcept {
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (part.lease) part.lease->waive_at_least();
   }
 }
 
 std::stop_token SetLease::lost() {
-  // In a forked child, the mutex may stay locked by a thread of the parent.
-  if (generation_ != process_generation()) return stopped_token();
+  // A forked child holds no lock, and must not touch the mutex, which another thread of the parent
+  // may have held at the time of the fork.
+  if (process_generation_ != process_generation()) return stopped_token();
   {
     const MutexLock lock(mutex_);
     if (loss_stop_source_) return loss_stop_source_->source().get_token();
   }
-  // Do not hold the mutex here, because on_loss() runs the stop callbacks immediately if a lease is
-  // already lost. Store `source` in the member only after every lease knows it. If on_loss()
-  // throws, no caller then has a token that misses the loss of some keys.
+  // Register a new stop source with the lease of each key, so that the loss of any key requests a
+  // stop. The mutex must not be held here, because on_loss() runs the stop callbacks immediately if
+  // a lease is already lost. The source is stored in the member only after all registrations have
+  // succeeded, so that every token that a caller gets covers all keys, even if on_loss() throws.
   const std::stop_source source;
-  for (const Part& part : parts_) {
+  for (const KeyWithLease& part : parts_) {
     if (part.lease) part.lease->on_loss(source);
   }
   const MutexLock lock(mutex_);

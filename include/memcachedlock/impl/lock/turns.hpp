@@ -1,6 +1,6 @@
-// The in-process fallback of a fail-open lock during an outage (PROTOCOL.md, "Pending calls").
-// While memcached is unavailable, the calls of this process for one key run one at a time. The call
-// that may run has the key's *turn*.
+// The in-process fallback of a fail-open lock, that is, a lock whose callers continue without it
+// while memcached is unavailable (PROTOCOL.md, "Pending calls"). During such an outage, the calls
+// of this process for one key run one at a time. The call that may run has the key's *turn*.
 #pragma once
 
 #include <cstddef>
@@ -40,7 +40,8 @@ class Turns {
   void before_acquire(std::size_t index, KeyAcquire& acquire) {
     if (turn_first_needed_at_) backdate_acquire(index, acquire);
   }
-  /// Call this after each step of a key's acquire. `next` is the result of the step.
+  /// Call this after each step of a key's acquire. `next` is what the step returned, and is nullopt
+  /// if the acquire has finished.
   void after_step(std::size_t index, const KeyAcquire& acquire,
                   const std::optional<NextStep>& next) {
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
@@ -52,7 +53,9 @@ class Turns {
   /// For each key that could not be locked in memcached, waits for this call's turn to run without
   /// the lock. Returns false if the call must acquire its keys again, because memcached may have
   /// recovered or the wait was canceled.
-  [[nodiscard]] bool take_if_needed() { return !turn_first_needed_at_ || wait_for_all_turns(); }
+  [[nodiscard]] bool wait_for_turns_if_needed() {
+    return !turn_first_needed_at_ || wait_for_all_turns();
+  }
 
  private:
   enum class TurnWaitResult { did_not_wait, waited, cancelled };
@@ -63,7 +66,8 @@ class Turns {
   void end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next) const;
   [[nodiscard]] bool wait_for_all_turns();
   [[nodiscard]] bool needs_turn(std::size_t index) const;
-  /// Takes the turn for a key if the call needs one, and waits for it until `until` at the latest.
+  /// Takes the key's turn (the right to run without the lock during an outage) if the call needs
+  /// it. If another call has the turn, waits until `until` at the latest.
   TurnWaitResult wait_for_turn(std::size_t index, Clock::time_point until);
   void report_outcomes(EventKind kind) noexcept;
 
@@ -71,8 +75,9 @@ class Turns {
   const LockHold& hold_;
   ThreadDriver& driver_;
   std::vector<DeferredOutcome> unreported_outcomes_;
-  std::optional<Clock::time_point> turn_first_needed_at_;  // when the call first needed a turn
-  bool may_retry_ = true;
+  // When an outage first made this call queue behind the process's other calls. Empty normally.
+  std::optional<Clock::time_point> turn_first_needed_at_;
+  bool may_retry_acquire_ = true;
 };
 
 }  // namespace memcachedlock::detail

@@ -16,12 +16,12 @@ namespace {
 // time at the latest, so that a slow call cannot block the others for long.
 constexpr std::chrono::milliseconds max_turn_length{400};
 
-/// Returns how long a call that starts waiting at `now` may wait for its turn to run without the
-/// lock.
+/// Returns the time until which a call that starts waiting at `now` may wait for its turn to run
+/// without the lock.
 Clock::time_point turn_wait_deadline(const LockHold& hold, PendingCall::Deadline deadline,
                                      Clock::time_point now) {
-  // A call that holds another key does not wait, because it would use up that key's lease and could
-  // deadlock.
+  // A call that holds another key does not wait for a turn, because that key's lease would run down
+  // in the meantime, and because the call that has the turn may be waiting for that key.
   if (hold.thread_has_other_hold() || std::ranges::any_of(hold.keys, &KeyHold::is_locked))
     return now;
   if (!deadline) return Clock::time_point::max();
@@ -39,8 +39,8 @@ bool is_known_to_be_down(const RoutedLock& lock) {
   return lock.is_skipped() || lock.server().health().has_shared_failure();
 }
 
-void end_turns(const LockHold& hold, std::size_t from) {
-  for (const auto& call : std::span(hold.pending_calls).subspan(from)) call->end_turn();
+void end_turns(const LockHold& hold, std::size_t first_key_index) {
+  for (const auto& call : std::span(hold.pending_calls).subspan(first_key_index)) call->end_turn();
 }
 
 /// Waits until the call gets its turn, `until` has passed, or the wait is canceled.
@@ -49,13 +49,13 @@ class TurnWait final : public Operation {
   TurnWait(const LockSpec& spec, const PendingCall& call, const WaitContext& wait,
            Clock::time_point until)
       : turn_length_(std::min(max_turn_length, spec.options.timeout)),
-        request_(call, wait.wake),
+        turn_request_(call, wait.wake),
         wait_(wait),
         until_(until) {}
 
   std::optional<NextStep> step(bool cancelled) override {
     was_cancelled_ = cancelled;
-    const auto retry_at = cancelled ? std::nullopt : request_.try_begin(turn_length_);
+    const auto retry_at = cancelled ? std::nullopt : turn_request_.try_begin(turn_length_);
     if (!retry_at || Clock::now() >= until_) return std::nullopt;
     return NextStep{.due = wait_.next_check(std::min(*retry_at, until_)), .server = nullptr};
   }
@@ -64,7 +64,7 @@ class TurnWait final : public Operation {
 
  private:
   const std::chrono::milliseconds turn_length_;
-  PendingCall::TurnRequest request_;
+  PendingCall::TurnRequest turn_request_;
   const WaitContext& wait_;
   const Clock::time_point until_;
   bool was_cancelled_ = false;
@@ -82,22 +82,23 @@ void Turns::wait_behind_earlier_calls() {
   turn_first_needed_at_ = Clock::now();
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {
     if (!hold_.pending_calls[index]->arrived_during_outage_turns()) continue;
-    // After a cancellation, the acquire that follows reports it and throws Cancelled.
+    // If the wait is canceled, just return. The acquire that follows throws Cancelled.
     if (wait_for_turn(index, Clock::time_point::max()) == TurnWaitResult::cancelled) return;
   }
 }
 
-/// Backdates the acquire, so that the durations in its events include the wait for turns and any
-/// earlier attempt to acquire the same key.
+/// Moves the start time of `acquire` back, so that the wait times that it reports to the observer
+/// include the time spent behind other calls during an outage, and any earlier attempt to acquire
+/// the same key.
 void Turns::backdate_acquire(std::size_t index, KeyAcquire& acquire) {
   const auto is_same_key = [&](const auto& outcome) {
     return outcome.lock.spec() == keys_.specs[index];
   };
-  const auto earlier = std::ranges::find_if(unreported_outcomes_, is_same_key);
-  if (earlier == unreported_outcomes_.end())
+  const auto earlier_outcome = std::ranges::find_if(unreported_outcomes_, is_same_key);
+  if (earlier_outcome == unreported_outcomes_.end())
     return acquire.resume(*turn_first_needed_at_, /*is_contended=*/false);
-  acquire.resume(earlier->started, earlier->is_contended);
-  unreported_outcomes_.erase(earlier);
+  acquire.resume(earlier_outcome->started, earlier_outcome->is_contended);
+  unreported_outcomes_.erase(earlier_outcome);
 }
 
 /// Takes the key's turn (the right to run without the lock) if no other call has it. This must
@@ -108,13 +109,13 @@ void Turns::take_turn_if_free(std::size_t index) {
   wait_for_turn(index, *turn_first_needed_at_);
 }
 
-/// Lets the next calls of this process proceed once this call no longer needs a turn to keep its
-/// position. That is the case when its acquire has finished, or has joined the lock's regular FIFO
-/// queue.
+/// After an outage, a call holds the key's turn so that later calls of this process cannot overtake
+/// it. This function gives up the turn once overtaking is no longer possible, because the call's
+/// acquire has finished or has joined the lock's regular FIFO queue.
 void Turns::end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next) const {
   if (!next) {
-    // Do not end a turn that an outer acquire of the same key took, because that call is still
-    // running.
+    // If this call is nested in another acquire of the same key, the turn belongs to that outer
+    // call, which is still running and must keep it.
     if (needs_turn(index)) hold_.pending_calls[index]->end_turn();
   } else if (next->is_in_local_queue || next->socket != nullptr) {
     end_turns(hold_, 0);
@@ -127,7 +128,8 @@ bool Turns::wait_for_all_turns() {
     const auto until =
         turn_wait_deadline(hold_, hold_.pending_calls[index]->deadline(), *turn_first_needed_at_);
     const TurnWaitResult result = wait_for_turn(index, until);
-    if (result == TurnWaitResult::cancelled) return false;  // the repeated acquire throws Cancelled
+    // After a cancellation, the caller acquires the keys again, which throws Cancelled.
+    if (result == TurnWaitResult::cancelled) return false;
     may_have_recovered |=
         result == TurnWaitResult::waited && !is_known_to_be_down(RoutedLock(keys_.specs[index]));
   }
@@ -135,7 +137,7 @@ bool Turns::wait_for_all_turns() {
   // If the server may have recovered, return false so that the keys are acquired again. A call with
   // a timeout does not retry, because another wait could make it fail. Other calls retry only once,
   // because a server can be reachable and still keep failing for this key.
-  if (may_have_recovered && !driver_.wait().deadline && std::exchange(may_retry_, false))
+  if (may_have_recovered && !driver_.wait().deadline && std::exchange(may_retry_acquire_, false))
     return false;
   report_outcomes(EventKind::proceeded_unlocked);
   return true;
@@ -155,7 +157,8 @@ Turns::TurnWaitResult Turns::wait_for_turn(std::size_t index, Clock::time_point 
   try {
     TurnWait turn(*keys_.specs[index], *hold_.pending_calls[index], driver_.wait(), until);
     if (!turn.step(/*cancelled=*/false)) return TurnWaitResult::did_not_wait;
-    // Give up the turns of later keys first. Sets must wait in key order, or they could deadlock.
+    // Before waiting for this key's turn, give up the turns of the keys that sort after it. Two
+    // multi-key calls could otherwise deadlock, each with a turn that the other is waiting for.
     end_turns(hold_, index + 1);
     driver_.run(turn);
     return turn.was_cancelled() ? TurnWaitResult::cancelled : TurnWaitResult::waited;

@@ -67,10 +67,10 @@ class LockedWorker::State {
  public:
   State(const MemcachedClient& client, std::string_view key, Function function,
         const WorkerOptions& options)
-      : function_(std::move(function)),
+      : worker_function_(std::move(function)),
         timeout_(options.timeout),
-        margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
-        pause_(options.pause),
+        stop_margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
+        pause_between_runs_(options.pause),
         max_hold_(options.max_hold),
         lock_(client, key, make_lock_options(options)),
         spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
@@ -96,7 +96,7 @@ class LockedWorker::State {
   /// destroyed safely.
   void leak(std::shared_ptr<State> self) noexcept { leaked_self_ = std::move(self); }
   [[nodiscard]] bool belongs_to_this_process() const {
-    return generation_ == detail::process_generation();
+    return process_generation_ == detail::process_generation();
   }
 
   [[nodiscard]] Lease lease() const {
@@ -111,14 +111,14 @@ class LockedWorker::State {
   }
   [[nodiscard]] WorkerStatus status() const {
     if (!belongs_to_this_process()) return {WorkerState::failing, "a forked child has no worker"};
-    // Check before locking the mutex, because owns_lock() may detect a loss, and the loss callback
-    // locks the mutex too.
+    // Call owns_lock() before locking the mutex, because it may detect that the lease is lost and
+    // run the loss callback, which locks the mutex too.
     const bool is_leading = lease().owns_lock();
     const milliseconds restart_guard_remaining =
         is_leading ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
     const std::lock_guard guard(mutex_);
     const WorkerState healthy_state = is_leading ? WorkerState::leading : WorkerState::waiting;
-    return {is_failing_ ? WorkerState::failing : healthy_state, last_error_, failures_,
+    return {is_failing_ ? WorkerState::failing : healthy_state, last_error_, failure_count_,
             restart_guard_remaining};
   }
   void step_down() {
@@ -133,25 +133,25 @@ class LockedWorker::State {
   }
 
  private:
-  /// One run of the function as the leader, with its stop source and the reason for the first stop
-  /// request.
+  /// One period of leadership, during which the application's worker function runs. Has the stop
+  /// source for that function, and the reason for the first stop request.
   struct Leadership {
     std::stop_source stop;
     std::shared_ptr<std::atomic<const char*>> stop_reason =
         std::make_shared<std::atomic<const char*>>(nullptr);
   };
 
-  /// Asks the function to stop. Stop callbacks run in this thread, and may destroy the worker or
-  /// end the process.
+  /// Asks the application's worker function to stop. Its stop callbacks run in this thread, and may
+  /// destroy the worker or exit the process.
   void request_function_stop(const Leadership& leadership, const char* reason) const {
-    const char* none = nullptr;
-    leadership.stop_reason->compare_exchange_strong(none, reason);
+    const char* expected_no_reason = nullptr;
+    leadership.stop_reason->compare_exchange_strong(expected_no_reason, reason);
     const StopCallbackFrame frame{this, stop_callback_frames_};
     stop_callback_frames_ = &frame;
     std::stop_source(leadership.stop).request_stop();
     stop_callback_frames_ = frame.outer;
   }
-  /// Asks the function to stop because of an error.
+  /// Reports `error`, and asks the worker function to stop.
   void fail_and_request_stop(const Leadership& leadership, const char* error) {
     report_failure(error);
     request_function_stop(leadership, error);
@@ -167,9 +167,9 @@ class LockedWorker::State {
     return current_lease.view_ != nullptr && current_lease.view_->is_reporting_loss();
   }
 
-  /// Exits if this is a child process that the function or an observer forked and that has returned
-  /// into the worker. The child cannot continue, because mutexes that the parent's other threads
-  /// held stay locked forever.
+  /// If the worker function or an observer calls fork() and returns in the child, the child
+  /// continues in the worker's loop. This function exits such a child. It cannot keep running,
+  /// because mutexes that the parent's other threads held stay locked forever.
   void exit_if_forked() const {
     if (!belongs_to_this_process()) _exit(EXIT_SUCCESS);
   }
@@ -178,17 +178,17 @@ class LockedWorker::State {
     if (!belongs_to_this_process()) return;
     detail::RoutedLock(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
                                    spec_->key.text(), error);
-    note_failure(error);
+    record_failure_in_status(error);
   }
-  void note_failure(std::string_view error) noexcept {
+  void record_failure_in_status(std::string_view error) noexcept {
     const std::lock_guard guard(mutex_);
-    if (!std::exchange(is_failing_, true)) ++failures_;
+    if (!std::exchange(is_failing_, true)) ++failure_count_;
     last_error_ = detail::text_or_oom([&] { return error; });
   }
 
-  /// Waits for the lock. A failing worker first tries without waiting, because it needs a response
-  /// from memcached to clear its failing state, and a blocking acquire may not return for a long
-  /// time.
+  /// Waits for the lock. If the worker's status is `failing`, it first calls try_lock_for(0). Any
+  /// response from memcached clears that status, whereas a blocking acquire would not return, and
+  /// so not clear it, for as long as another process is the leader.
   void acquire(const std::stop_token& worker_stop) {
     const bool is_held =
         status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), worker_stop);
@@ -210,7 +210,7 @@ class LockedWorker::State {
         // exits.
         if (!belongs_to_this_process()) lock_.unlock();
         exit_if_forked();
-        try_to_lead(worker_stop);
+        lead_and_report_errors(worker_stop);
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
@@ -220,11 +220,11 @@ class LockedWorker::State {
       }
       exit_if_forked();
       std::unique_lock guard(mutex_);
-      pause_condition_.wait_for(guard, worker_stop, pause_, [] { return false; });
+      pause_condition_.wait_for(guard, worker_stop, pause_between_runs_, [] { return false; });
     }
   }
 
-  void try_to_lead(const std::stop_token& worker_stop) {
+  void lead_and_report_errors(const std::stop_token& worker_stop) {
     try {
       lead(worker_stop);
     } catch (const std::exception& error) {  // Out of memory, or no thread could be started.
@@ -240,8 +240,9 @@ class LockedWorker::State {
         worker_stop, [&] { request_function_stop(leadership, "the worker is stopping"); });
     const std::stop_callback on_loss(
         lease.lost(), [&] { fail_and_request_stop(leadership, "the lease was lost"); });
-    const std::jthread lease_watcher(
-        [&](const std::stop_token& watch_stop) { watch_lease(lease, leadership, watch_stop); });
+    const std::jthread lease_watcher([&](const std::stop_token& watch_stop) {
+      stop_function_before_expiry(lease, leadership, watch_stop);
+    });
     {
       const std::lock_guard guard(mutex_);
       lease_ = lease;
@@ -253,7 +254,7 @@ class LockedWorker::State {
     std::string stop_reason;
     bool stopped_on_request = false;
     try {
-      function_(lease, leadership.stop.get_token());
+      worker_function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
       stop_reason = fmt::format("the worker function threw: {}", error.what());
       stopped_on_request =
@@ -264,7 +265,7 @@ class LockedWorker::State {
     }
     exit_if_forked();
     if (!stop_reason.empty())
-      stopped_on_request ? note_failure(stop_reason) : report_failure(stop_reason);
+      stopped_on_request ? record_failure_in_status(stop_reason) : report_failure(stop_reason);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};
@@ -278,29 +279,30 @@ class LockedWorker::State {
     exit_if_forked();
   }
 
-  /// Asks the function to stop once the remaining lease time falls to the margin.
-  void watch_lease(const Lease& lease, const Leadership& leadership,
-                   const std::stop_token& watch_stop) {
-    const auto began = detail::Clock::now();
+  /// Asks the worker function to stop once the remaining lease time falls to WorkerOptions::margin.
+  void stop_function_before_expiry(const Lease& lease, const Leadership& leadership,
+                                   const std::stop_token& watch_stop) {
+    const auto watch_started_at = detail::Clock::now();
     std::mutex mutex;
-    std::condition_variable_any sleeper;
+    std::condition_variable_any sleep_condition;
     std::unique_lock guard(mutex);
     while (!watch_stop.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
-      if (time_left <= margin_) {
-        // Choose the reason to report. Less than one lease duration before max_hold, that limit is
-        // what keeps renewals from extending the lease.
+      if (time_left <= stop_margin_) {
+        // Choose the reason to report. Renewals never extend the lease beyond max_hold, so if less
+        // than one lease duration remains until then, max_hold is why the lease is running out.
         const bool hit_max_hold =
-            max_hold_.count() > 0 && detail::Clock::now() - began + timeout_ > max_hold_;
+            max_hold_.count() > 0 && detail::Clock::now() - watch_started_at + timeout_ > max_hold_;
         fail_and_request_stop(leadership, hit_max_hold ? "WorkerOptions::max_hold was reached"
                                                        : "the lease was not renewed in time");
         return;
       }
-      sleeper.wait_for(guard, watch_stop, time_left - margin_, [] { return false; });
+      sleep_condition.wait_for(guard, watch_stop, time_left - stop_margin_, [] { return false; });
     }
   }
 
-  /// A lock that also reports the worker's own events to the observer.
+  /// A lock whose notify() is public, so that the worker can send its own events (such as
+  /// `leading`) to the observer.
   class NotifyingLock : public LockSet {
    public:
     NotifyingLock(const MemcachedClient& client, std::string_view key, LockOptions options)
@@ -316,21 +318,21 @@ class LockedWorker::State {
   };
   static thread_local const StopCallbackFrame* stop_callback_frames_;
 
-  const Function function_;
+  const Function worker_function_;
   const milliseconds timeout_;
-  const milliseconds margin_;
-  const milliseconds pause_;
+  const milliseconds stop_margin_;
+  const milliseconds pause_between_runs_;
   const milliseconds max_hold_;
-  const unsigned generation_ = detail::process_generation();
+  const unsigned process_generation_ = detail::process_generation();
   mutable std::mutex mutex_;
   std::condition_variable_any pause_condition_;
-  // `mutex_` guards the members from `lease_` through `failures_`.
+  // `mutex_` guards the members from `lease_` through `failure_count_`.
   Lease lease_;
   std::optional<std::chrono::system_clock::time_point> leading_since_;
   std::optional<Leadership> leadership_;
   bool is_failing_ = false;
   std::string last_error_;
-  std::uint64_t failures_ = 0;
+  std::uint64_t failure_count_ = 0;
   NotifyingLock lock_;  // used only by the worker thread
   const detail::SharedSpec spec_;
   std::jthread thread_;

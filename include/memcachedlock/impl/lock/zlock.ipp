@@ -32,30 +32,31 @@ void check_zlock_options(const ZLockOptions& options) {
   }
 }
 
-void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexcept {
+void warn_of_last_conflict(LockRef lock, const Lease& first_attempt_lease, int attempts) noexcept {
   // Do not warn if only one attempt is allowed, because the caller (such as an outer with_zlock())
   // then does the retrying. If the lock was not held throughout, conflicts are expected.
-  if (attempts == 1 || !first.owns_lock()) return;
+  if (attempts == 1 || !first_attempt_lease.owns_lock()) return;
 
-  const RoutedLock routed = lock.core().routed_lock();
-  routed.warn(
+  const RoutedLock routed_lock = lock.core().routed_lock();
+  routed_lock.warn(
       WarningKind::conflict_under_lock,
       "a call conflicted in all {} of its attempts, although it held \"{}\"; check for writers "
       "that do not use this lock or cannot reach memcached, a transaction that began before the "
       "call, or reads of other rows, such as a sequential scan of a small table under SERIALIZABLE",
-      attempts, routed->key.text());
+      attempts, routed_lock->key.text());
 }
 
-void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
-  const RoutedLock routed = lock.core().routed_lock();
-  routed.warn(
+void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept {
+  const RoutedLock routed_lock = lock.core().routed_lock();
+  routed_lock.warn(
       WarningKind::no_retry,
       "a call under \"{}\" is not retried after its conflict, because it may have moved from "
       "an argument that {}; take the argument by const reference, in a function that is not a "
       "template",
-      routed->key.text(),
-      why == Repetition::move_only ? "cannot be copied"
-                                   : "may be of a derived class, which a copy would slice");
+      routed_lock->key.text(),
+      no_retry_reason == Repetition::move_only
+          ? "cannot be copied"
+          : "may be of a derived class, which a copy would slice");
 }
 
 std::shared_ptr<const void> stay_pending(LockRef held) {
