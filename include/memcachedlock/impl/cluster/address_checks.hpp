@@ -9,19 +9,20 @@
 
 namespace memcachedlock::detail {
 
-/// Throws ServersDiffer, once, if the host name now points to a different server that other clients
-/// already use. This client then switches to that server. The DNS lookup runs in the background
-/// (see name_watch.hpp).
+/// Throws ServersDiffer if the host name now points to a different server that other clients
+/// already use. Only one call throws for each such change. This client then switches to that
+/// server. The DNS lookup runs in the background (see name_watch.hpp).
 void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key);
 /// Throws ServersDiffer if the host name resolves to several different servers, which it detects by
 /// reading the server metadata at each address.
 void check_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// Like check_addresses(), but compares the addresses at which this client has reached the server.
+/// Throws ServerReplaced if the IP addresses at which this client has reached the host name so far
+/// now lead to different running servers.
 void check_former_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key);
 /// Throws ServersDiffer if several servers share the address, as they do behind a load balancer, or
 /// if the address is the configuration endpoint of a managed cluster. The check opens several
-/// connections, so callers run it only when they initialize a server, before they confirm its
-/// metadata.
+/// connections, so callers run it only when they initialize a server, before they allow it to grant
+/// locks.
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server, const Key& key);
 /// Throws ServersDiffer to report that `metadata` has reappeared after newer metadata had replaced
 /// it, which means that two servers respond under one name.
@@ -29,8 +30,8 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
                                             const ServerMetadata& metadata, const Key& key);
 
 /// Repairs the server metadata after a client with stale DNS entries has stored the servers under
-/// each other's names. Each call advances the repair by one step in response to `error`, and
-/// returns true once it has written this client's names.
+/// each other's names. `error` is the mismatch that this client has detected. The repair takes
+/// several calls, and the function returns true once it has stored this client's names.
 ///
 /// No client can tell whose DNS is right, so this client marks the metadata as unconfirmed, which
 /// stops the servers from granting locks. A client that agrees with the stored names confirms the

@@ -24,14 +24,14 @@ namespace memcachedlock::detail {
 
 void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   if (!was_hostname_repointed(server)) return;
-  const std::string before = server.incarnations()->last().address;
+  const std::string previous_address = server.incarnations()->last().address;
   server.disconnect();
   membership_tracker.raise_servers_differ(
       server, {},
       fmt::format(
           "{} now points to a different server, which other clients already use; this client has "
           "been locking at {}, so it switches to the new server and waits for old leases to expire",
-          server.name(), before),
+          server.name(), previous_address),
       key, SharedFailure::Kind::replaced);
 }
 
@@ -62,9 +62,9 @@ class IdHistory {
  public:
   bool record_and_check_reappeared(std::uint64_t id) {
     if (!seen_.empty() && seen_.back() == id) return false;
-    const bool is_known = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
+    const bool was_seen_before = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
     seen_.push_back(id);
-    return is_known && id != 0;
+    return was_seen_before && id != 0;
   }
   [[nodiscard]] bool has_changed() const { return seen_.size() > 1; }
 
@@ -98,9 +98,10 @@ void check_single_server(const std::vector<std::string>& addresses,
   }
 }
 
-/// Returns whether swapped names are the only possible mismatch. That is so if all servers store
-/// this client's list, each records some name in it as its own, and no two names point to the same
-/// server. Servers without metadata are ignored.
+/// Returns whether the only possible mismatch is that the servers are stored under each other's
+/// names. That is so if every server stores this client's list, every server's metadata identifies
+/// it as one of the names in that list, and no two names lead to the same server. Servers without
+/// metadata are ignored.
 bool are_only_names_swapped(const std::vector<PeerResponse>& responses, const Routing& list) {
   std::set<std::uint64_t> ids;
   return std::ranges::all_of(responses, [&](const PeerResponse& response) {
@@ -113,14 +114,14 @@ bool are_only_names_swapped(const std::vector<PeerResponse>& responses, const Ro
 
 /// Marks the server metadata as unconfirmed, which stops the server from granting locks. Returns
 /// whether it has stayed unconfirmed for longer than any lease, so that no lock can still be held.
-bool unconfirm_and_check_expired(Server& server, VersionedMetadata versioned, const Key& key) {
+bool block_grants_and_check_expired(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
-  const std::optional<MarkerValue> marker = last_unconfirmed(server, key.text());
+  const std::optional<MarkerValue> marker = read_unconfirmed_marker(server, key.text());
   const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
   if (versioned.parsed->confirmed) {
-    // Do not revoke the confirmation again until the server's clock has reached the time recorded
-    // for the last revocation. Each one forces the clients that agree with the metadata to confirm
-    // it again.
+    // Limit how often the `confirmed` flag is cleared, because each time the clients that agree
+    // with the stored names have to set it again. The marker holds the time of the last clearing,
+    // rounded up by a few seconds, so wait until the server's clock has reached that time.
     if (age.count() < 0) return false;
     ServerMetadata metadata = *versioned.parsed;
     metadata.confirmed = false;
@@ -128,12 +129,13 @@ bool unconfirm_and_check_expired(Server& server, VersionedMetadata versioned, co
     if (!written || !written->parsed || *written->parsed != metadata) return false;
     versioned = *written;
   } else if (marker && marker->subject == versioned.cas.id) {
-    // A waiter that is told by UDP that it has the lock may hold it this long without contacting
-    // the server, so wait at least this long.
-    constexpr std::chrono::milliseconds notified_lease{2'000};
-    return age >= with_clock_drift(std::max(versioned.parsed->max_lease, notified_lease));
+    // A waiter that is told by UDP that it has the lock may hold it for 2 s without contacting the
+    // server, so wait at least 2 s.
+    constexpr std::chrono::milliseconds max_lease_from_notification{2'000};
+    return age >=
+           with_clock_drift(std::max(versioned.parsed->max_lease, max_lease_from_notification));
   }
-  note_unconfirmed(server, key.text(), versioned.cas.id, server.clock().latest_time());
+  write_unconfirmed_marker(server, key.text(), versioned.cas.id, server.clock().latest_time());
   return false;
 }
 
@@ -206,7 +208,8 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
     try {
       snapshot = read_metadata(probe, key.text());
     } catch (const Error&) {
-      // Give up after a slow failure, so that the timeouts of several connections do not add up.
+      // Give up if the request took long to fail, so that the timeouts of several connections do
+      // not add up.
       if (server.is_slow_failure(Clock::now() - began)) throw;
       continue;  // Clients cannot lock on a failing server either, so it is harmless.
     }
@@ -239,10 +242,11 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   std::erase_if(responses, [](const auto& response) {
     return response.metadata->parsed->list.self == response.from->name();
   });
-  bool all_expired = true;
+  bool have_all_leases_expired = true;
   for (const PeerResponse& response : responses)
-    all_expired &= unconfirm_and_check_expired(*response.from, *response.metadata, key);
-  if (!all_expired) return false;
+    have_all_leases_expired &=
+        block_grants_and_check_expired(*response.from, *response.metadata, key);
+  if (!have_all_leases_expired) return false;
   for (const PeerResponse& response : responses) {
     ServerMetadata metadata = *response.metadata->parsed;
     metadata.list.self = response.from->name();

@@ -39,11 +39,11 @@ namespace {
 using std::chrono::milliseconds;
 
 /// A summary of the metadata that the other servers store.
-struct Survey {
-  // The metadata to copy the server lists from. If the servers differ because a server list change
-  // is in progress, this is the one that shows the latest stage.
+struct PeerSurvey {
+  // The metadata to copy the server lists from. During a server list change the servers may differ,
+  // and this is the metadata of the one on which the change has progressed furthest.
   std::shared_ptr<const ServerMetadata> latest_metadata;
-  // The responses that contain confirmed metadata.
+  // The responses of the servers that are fully initialized (their metadata is confirmed).
   std::vector<PeerResponse> confirmed;
   // The highest fencing epoch that any of the servers uses, or that a server list change has set as
   // a minimum.
@@ -57,7 +57,7 @@ struct Survey {
 };
 
 /// Returns whether `candidate` shows a later stage of a server list change than `other`.
-bool is_later_stage(const ServerMetadata& candidate, const ServerMetadata& other) {
+bool is_later_list_change_stage(const ServerMetadata& candidate, const ServerMetadata& other) {
   if (candidate.next && other.next) return candidate.floor > other.floor;
   if (candidate.next) return candidate.list.text == other.list.text;
   return other.next && other.next->text == candidate.list.text;
@@ -89,10 +89,10 @@ std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Ke
 /// `unresponsive`, and adds any server that fails to `unresponsive`. `id` is the metadata id of
 /// `target`, or 0 if it may have no metadata yet. A response with the same id reveals another name
 /// for `target`.
-Survey survey_other_servers(MembershipTracker& membership_tracker, Membership membership,
-                            const Server& target, std::uint64_t id, const Key& key,
-                            std::vector<const Server*>& unresponsive) {
-  Survey survey;
+PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membership membership,
+                                const Server& target, std::uint64_t id, const Key& key,
+                                std::vector<const Server*>& unresponsive) {
+  PeerSurvey survey;
   std::vector<Server*> others = other_servers(membership, &target);
   std::erase_if(others, [&](const Server* other) {
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
@@ -102,7 +102,7 @@ Survey survey_other_servers(MembershipTracker& membership_tracker, Membership me
     try {
       if (!response.error.empty()) throw Unavailable(response.error);
       if (response.metadata && !response.metadata->parsed) {
-        reject_metadata(*response.from, response.metadata->text, key);
+        raise_unrecognized_metadata(*response.from, response.metadata->text, key);
       }
     } catch (const Error& error) {
       unresponsive.push_back(response.from);
@@ -119,12 +119,12 @@ Survey survey_other_servers(MembershipTracker& membership_tracker, Membership me
     survey.longest_lease = std::max(survey.longest_lease, metadata.max_lease);
     membership_tracker.check_server_name(*response.from, metadata, key);
 
-    // Trust the list only in confirmed metadata, because an unconfirmed one may predate a server
-    // list change.
+    // Use the server list only if the server is fully initialized (confirmed). Until then, its list
+    // has not been checked and may predate a server list change.
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
     update_lists_consulting_peers(membership_tracker, *response.from, *response.metadata, key);
-    if (!survey.latest_metadata || is_later_stage(metadata, *survey.latest_metadata))
+    if (!survey.latest_metadata || is_later_list_change_stage(metadata, *survey.latest_metadata))
       survey.latest_metadata = response.metadata->parsed;
   }
   return survey;
@@ -132,7 +132,7 @@ Survey survey_other_servers(MembershipTracker& membership_tracker, Membership me
 
 /// Copies the server lists from the other servers into `metadata`, and records in each list which
 /// name belongs to `target`.
-void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& target) {
+void copy_lists(ServerMetadata& metadata, const PeerSurvey& survey, const Server& target) {
   assert(survey.latest_metadata && survey.latest_metadata->confirmed);
   const auto with_own_name = [&](const StoredServerList& list) -> StoredServerList {
     if (list_contains_server(list.text, target.name())) return {list.text, target.name()};
@@ -150,7 +150,7 @@ void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& ta
 
 /// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
 /// this server loses its metadata or fails permanently.
-void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, const Key& key) {
+void share_fencing_epoch(const PeerSurvey& survey, std::uint64_t fencing_epoch, const Key& key) {
   in_parallel(survey.confirmed, [&](const PeerResponse& other) {
     try {
       update_metadata(*other.from, key, other.metadata, [&](ServerMetadata& metadata) {
@@ -163,26 +163,26 @@ void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, cons
 }
 
 /// Returns a suffix for an error message that tells the operator how to proceed if the server
-/// `gone` never recovers.
-std::string removal_advice(const Routing& list, const Server& gone) {
+/// `unresponsive_server` never recovers.
+std::string server_removal_advice(const Routing& list, const Server& unresponsive_server) {
   std::vector<ServerAddress> remaining = list.addresses();
-  std::erase(remaining, gone.address());
+  std::erase(remaining, unresponsive_server.address());
   return fmt::format(
       "; if it is permanently gone, run: memcachedlock servers move --to {} --gone {}",
-      list_text(remaining), gone.name());
+      list_text(remaining), unresponsive_server.name());
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws
 /// ServerError.
-void check_cas(Server& server, const VersionedMetadata& created, const Key& key) {
+void check_cas_enabled(Server& server, const VersionedMetadata& created, const Key& key) {
   if (created.cas.id != 0) return;
   remove_metadata(server, key.text());
   raise_no_cas(server, key);
 }
 
-/// Adds unconfirmed metadata unless the server already has some. `set_lists` sets the server lists,
-/// and may return false to cancel the write. `earlier_max_lease` is the longest lease that the
-/// other servers have recorded.
+/// Creates the server metadata unless it already exists. New metadata is unconfirmed, so the server
+/// grants no locks yet. `set_lists` sets the server lists, and may return false to cancel the
+/// write. `earlier_max_lease` is the longest lease that the other servers have recorded.
 template <class SetLists>
 Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
                       milliseconds earlier_max_lease, std::uint64_t highest_epoch,
@@ -202,24 +202,24 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
 
   // If this client created the metadata, record the longest lease from before the restart in a
   // marker item, so that acquires wait no longer than that. Without the marker, they may wait for
-  // the longest lease in the metadata. Skip a server without compare-and-swap (CAS id 0), which is
-  // about to be rejected.
+  // the longest lease in the metadata, which includes leases that began after the restart. Skip a
+  // server without compare-and-swap (CAS id 0), which is about to be rejected.
   const bool did_create_metadata = id != 0 && id_of(snapshot.metadata) == id;
   if (did_create_metadata && snapshot.metadata->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, earlier_max_lease, MarkerWriter::creator);
+    note_earlier_lease(server, key.text(), id, earlier_max_lease, MarkerWriterRole::creator);
   return snapshot;
 }
 
-/// Writes the client's current list to all of its servers, for the case that none has a confirmed
-/// list yet. Returns early if another client interferes.
+/// Writes the client's current list to all of its servers, when none of them is initialized yet.
+/// Returns early if another client interferes.
 void initialize_all_servers(MembershipTracker& membership_tracker, const Key& key,
                             milliseconds lease) {
   const Routing& list = *membership_tracker.membership().list;
   const auto accept_metadata = [&](Server& server, const Snapshot& snapshot) {
     if (!snapshot.metadata) return false;
-    check_cas(server, *snapshot.metadata, key);
+    check_cas_enabled(server, *snapshot.metadata, key);
     if (!snapshot.metadata->parsed) {
-      reject_metadata(server, snapshot.metadata->text, key);
+      raise_unrecognized_metadata(server, snapshot.metadata->text, key);
     }
     membership_tracker.learn(server, *snapshot.metadata, key);
     return true;
@@ -255,8 +255,9 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
   std::erase_if(reads,
                 [](const MetadataRead& read) { return is_confirmed(read.snapshot.metadata); });
 
-  // Two servers behind one address would each grant the same key.
-  const unsigned generation = process_generation();
+  // Check that no address is a load balancer, because two servers behind one address would each
+  // grant the same key.
+  const unsigned process_generation_before = process_generation();
   // Limit the parallelism, because each check opens several connections.
   constexpr std::size_t max_parallel_checks = 8;
   for_each_chunk(reads, max_parallel_checks, [&](const auto chunk) {
@@ -265,7 +266,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
     });
   });
   // Stop if an observer callback called fork() during the checks and this is the child.
-  if (generation != process_generation()) return;
+  if (process_generation_before != process_generation()) return;
 
   // Mark the metadata of each server as confirmed, and give all of them the highest fencing epoch.
   // If one server later restarts, any other can then tell it which epoch to exceed.
@@ -295,18 +296,20 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
                   "servers must be reachable when a list is first used ({}){}",
                   list.text(), unresponsive_server.name(), error,
-                  removal_advice(list, unresponsive_server)),
+                  server_removal_advice(list, unresponsive_server)),
       key.text(), unresponsive_server.name());
 }
 
-/// Recreates the server's metadata, still unconfirmed, with the list that the other servers store
-/// (the `first` survey). The client's own list cannot be used, because it may predate a server list
-/// change. `incarnation` identifies the run of memcached that responded before the survey.
-Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incarnation,
+/// Recreates the metadata of the server `here` with the list that the other servers store, as
+/// summarized in `first`. The client's own list cannot be used, because it may predate a server
+/// list change. The new metadata is unconfirmed, so the server grants no locks yet. `incarnation`
+/// identifies the run of memcached that `here` had before the other servers were read.
+Snapshot restore_metadata(Server& here, const PeerSurvey& first, std::uint64_t incarnation,
                           const Key& key, milliseconds lease) {
   const auto set_lists = [&](ServerMetadata& metadata, const ClockReading& reading) {
     copy_lists(metadata, first, here);
-    // Unconfirmed metadata cannot store two lists, so confirm_metadata() adds the second.
+    // During a server list change there are two lists, but the format of unconfirmed metadata has
+    // room for only one. confirm_metadata() adds the new list later.
     metadata.next.reset();
 
     // Add nothing if the server has restarted again since the other servers were read. Before that
@@ -316,19 +319,21 @@ Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incar
   return add_metadata(here, key, lease, first.longest_lease, first.highest_epoch, set_lists);
 }
 
-/// Stores the lists from the `second` survey in the metadata and marks it as confirmed, so that the
-/// server can grant locks. That survey must have started after the metadata was read.
+/// Copies the other servers' lists into the metadata of `target` and marks it as confirmed, so that
+/// the server can grant locks. `second` summarizes the other servers, and must have been read after
+/// `versioned`, the current metadata of `target`.
 void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
-                      VersionedMetadata versioned, const Survey& second, const Key& key,
+                      VersionedMetadata versioned, const PeerSurvey& second, const Key& key,
                       milliseconds lease) {
   assert(versioned.parsed && !versioned.parsed->confirmed);
   ServerMetadata metadata = *versioned.parsed;
   check_not_load_balanced(membership_tracker, target, key);
 
-  // This server needs a fencing epoch that is not below those of the other servers. Store it on
-  // this server before copying it to the others, because they start using it immediately and may
-  // then restart. If their epoch already equals this server's, another client is copying it, and
-  // raising it again would undo that work (PROTOCOL.md, "Rules of fencing tokens").
+  // This server's fencing epoch (the high-order part of its tokens) must be at least as high as
+  // those of the other servers. Store it on this server before copying it to the others, because
+  // they start using it immediately and may then restart. If their epoch already equals this
+  // server's, another client is copying it, and raising it again would undo that work (PROTOCOL.md,
+  // "Rules of fencing tokens").
   if (metadata.fencing_epoch < second.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
     metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
@@ -353,7 +358,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   if (is_confirmed(snapshot.metadata)) return;  // Another client has finished the bootstrap.
 
   std::vector<const Server*> unresponsive;
-  const Survey first =
+  const PeerSurvey first =
       survey_other_servers(membership_tracker, membership_tracker.membership(), target,
                            /*id=*/0, key, unresponsive);
   if (!first.latest_metadata) {
@@ -361,9 +366,9 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
     if (!unresponsive.empty())
       raise_cannot_initialize_list(list, *unresponsive.front(), first.error, key);
 
-    // Let only one thread initialize the list, by using the single-flight guard of its first
-    // server. Otherwise threads whose keys are stored on different servers would each check all
-    // servers.
+    // Let only one thread initialize the list, by running the work under the FirstContact of the
+    // list's first server, which makes the other threads wait. Otherwise threads whose keys are
+    // stored on different servers would each check all servers.
     list.servers().front()->first_contact().run(
         key.text(), [&] { initialize_all_servers(membership_tracker, key, lease); });
     return;
@@ -373,7 +378,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   if (!snapshot.metadata)
     snapshot = restore_metadata(target, first, snapshot.incarnation, key, lease);
   if (!snapshot.metadata) return;  // The server has restarted again, or is out of memory.
-  check_cas(target, *snapshot.metadata, key);
+  check_cas_enabled(target, *snapshot.metadata, key);
   const ServerMetadata* const metadata = metadata_in(snapshot);
   if (metadata == nullptr || metadata->confirmed) return;
   membership_tracker.check_server_name(target, *metadata, key);
@@ -390,7 +395,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   // runs a change will either find and update this metadata, or has already updated the servers
   // that are read here. If none of them has a list, the metadata stays unconfirmed and the caller
   // retries.
-  const Survey second =
+  const PeerSurvey second =
       survey_other_servers(membership_tracker, membership, target, metadata->id, key, unresponsive);
   if (second.latest_metadata)
     confirm_metadata(membership_tracker, target, *snapshot.metadata, second, key, lease);

@@ -24,8 +24,8 @@ namespace memcachedlock {
 
 namespace {
 
-// The client from set_default_client(). It is deliberately leaked at exit, because wrapped
-// functions may be called after static objects are destroyed.
+// The client from set_default_client(). It is deliberately leaked at exit, because functions that
+// the application has wrapped in a lock may be called after static objects are destroyed.
 constinit const MemcachedClient* default_client_override MCL_GUARDED_BY(detail::atfork_mutex) =
     nullptr;
 
@@ -145,7 +145,8 @@ MemcachedClient MemcachedClient::from_environment() {
     std::mutex mutex;
     std::vector<std::pair<Settings, MemcachedClient>> by_settings;
   };
-  // Never destroyed, because wrapped functions may be called after static objects are destroyed.
+  // Never destroyed, because functions that the application has wrapped in a lock may be called
+  // after static objects are destroyed.
   static auto& per_process = *new detail::PerProcess<Clients>;
   Clients& clients = per_process.get();
   const std::string servers = servers_from_environment();

@@ -28,14 +28,14 @@ class MemcachedClient;
 
 namespace memcachedlock::detail {
 
-/// Decides whether a server may grant a lock. Invariant: admit() returns only if this client and
-/// the server agree on the server lists.
+/// Decides whether a server may grant a lock. admit() throws unless this client and the server
+/// agree on the server lists.
 ///
 /// Each server stores the server list in its metadata. A client writes its lock entry to the server
 /// that its own list assigns to the key, and reads the metadata in the same round trip. The lock
-/// counts as acquired only if it is held on every server that the metadata requires. Because the
-/// write precedes the read, the lease began before any later change to the metadata. PROTOCOL.md,
-/// "Rules of the server list", explains why that is sufficient.
+/// counts as acquired only if it is held on every server to which the lists in the metadata assign
+/// the key. Because the write precedes the read, the lease began before any later change to the
+/// metadata. PROTOCOL.md, "Rules of the server list", explains why that is sufficient.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -53,7 +53,8 @@ class Cluster {
   [[nodiscard]] Server& server_of(const Key& key) const {
     return membership().list->server_of(key);
   }
-  /// Throws InvalidServers if no list of this client has the address.
+  /// Returns the server with this address. Throws InvalidServers if it is in none of the lists that
+  /// this client has seen.
   [[nodiscard]] Server& server_at(const ServerAddress& address);
 
   /// Checks whether an entry for `key` may be written to the server now. Sends no request if the
@@ -66,8 +67,9 @@ class Cluster {
   /// if necessary. Throws Unavailable, ServerError or ServersDiffer.
   Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
                   std::chrono::milliseconds lease, RestartGuard guard);
-  /// Returns whether admit() can accept this metadata without a request. admit() may still send one
-  /// to find out how long to wait after a restart or flush.
+  /// Returns whether this server metadata has already been checked and allows a lease of this
+  /// length, so that admit() need not check or correct it. admit() may still send a request to find
+  /// out how long to wait after a restart or flush.
   [[nodiscard]] bool is_metadata_current(Server& server,
                                          const std::optional<VersionedMetadata>& versioned,
                                          std::uint64_t incarnation,
@@ -84,7 +86,8 @@ class Cluster {
   /// an outage.
   bool refresh_membership(const Server& unresponsive, const Key& key);
 
-  /// The server lists that this client uses now. The functions below forward to them.
+  /// Returns the object that tracks which server lists this client uses. The three functions below
+  /// forward to it.
   [[nodiscard]] MembershipTracker& membership_tracker() noexcept { return membership_tracker_; }
   [[nodiscard]] const Membership& membership() const noexcept {
     return membership_tracker_.membership();
@@ -105,8 +108,8 @@ class Cluster {
   std::shared_ptr<const ServerMetadata> reconcile_metadata(Server& server, const Key& key,
                                                            const Snapshot& snapshot,
                                                            std::chrono::milliseconds lease);
-  /// Passes the confirmed metadata in `latest` to RestartTracker::observe(), and returns its
-  /// result.
+  /// Records the server metadata in `latest` in the server's RestartTracker. If it reveals a
+  /// restart or flush, returns how long the erased leases may still run.
   std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,
                                                    const Snapshot& latest,
                                                    std::chrono::milliseconds lease);
@@ -118,7 +121,7 @@ class Cluster {
   MembershipTracker membership_tracker_;
   const std::string name_;
   const std::size_t name_hash_ = std::hash<std::string>{}(name_);
-  std::atomic<Clock::time_point> refreshed_at_{Clock::time_point::min()};
+  std::atomic<Clock::time_point> last_list_change_check_at_{Clock::time_point::min()};
 };
 
 }  // namespace memcachedlock::detail

@@ -103,7 +103,7 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
   for (int iteration = 0; iteration < max_iterations; ++iteration) {
     if (latest.metadata && latest.metadata->cas.id == 0) raise_no_cas(server, key);
     if (latest.metadata && !latest.metadata->parsed) {
-      reject_metadata(server, latest.metadata->text, key);
+      raise_unrecognized_metadata(server, latest.metadata->text, key);
     }
 
     // The server is new, or was restarted or flushed. Only one thread per client initializes it.
@@ -139,7 +139,8 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
       continue;
     }
 
-    // The metadata has survived a flush, or its fencing epoch is so low that tokens would decrease.
+    // Write the corrected metadata. It needs either a new id because it has survived a flush, or a
+    // higher fencing epoch because fencing tokens would otherwise decrease.
     if (corrected) {
       const auto make_metadata = [&](const ClockReading&, std::int64_t created_at) {
         ServerMetadata next = *corrected;
@@ -163,8 +164,8 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
   raise_metadata_not_stored(server, key);
 }
 
-/// The tracker learns a new metadata id only after the checks below have passed. If a check throws,
-/// the id is therefore still new at the next call, which repeats the check.
+/// A new metadata id is stored in the RestartTracker only after the server's addresses have been
+/// checked. If that check throws, the next call still sees the id as new and repeats the check.
 std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& latest,
                                              milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
@@ -172,7 +173,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   const ServerMetadata& metadata = *latest.metadata->parsed;
   std::optional<milliseconds> lost_lease_duration;
   const auto update_tracker = [&] {
-    const std::int64_t last_flush = tracker.needs_last_flush(metadata)
+    const std::int64_t last_flush = tracker.needs_last_flush_time(metadata)
                                         ? server.execute(key.text(), &Connection::read_last_flush)
                                         : 0;
     lost_lease_duration = tracker.observe(metadata, latest.metadata->cas.id, lease,
@@ -183,17 +184,19 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   // the same name, so check the addresses. Then record this client's longest lease on the server.
   // The client that created the metadata may not have known that lease, and other clients must wait
   // for it to expire.
-  const auto check_new_generation = [&] {
+  const auto check_new_metadata_id = [&] {
     check_addresses(membership_tracker_, server, key);
-    if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
-      note_earlier_lease(server, key.text(), metadata.id, earlier, MarkerWriter::other_client);
+    if (const milliseconds earlier_max_lease = tracker.longest_lease();
+        earlier_max_lease.count() > 0)
+      note_earlier_lease(server, key.text(), metadata.id, earlier_max_lease,
+                         MarkerWriterRole::other_client);
     update_tracker();
   };
 
   // Only one thread runs the check. The others wait for it, and then find that the tracker already
   // knows the new id.
   while (metadata.id != tracker.id()) {
-    if (server.first_contact().run(key.text(), check_new_generation)) return lost_lease_duration;
+    if (server.first_contact().run(key.text(), check_new_metadata_id)) return lost_lease_duration;
   }
   update_tracker();
   return lost_lease_duration;
@@ -222,12 +225,13 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || lease <= options_.restart_window) return admission;
 
-  // The acquire may still be waiting only because its lease is long and an erased lease is assumed
-  // to be as long. The item `^earlier` records the longest lease that was actually in use before
-  // the restart, which may shorten the wait.
+  // The remaining wait assumes that the restart erased a lease as long as this acquire's own. The
+  // item `^earlier` records the longest lease that was actually in use before the restart, which
+  // may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
-  const auto earlier = earlier_lease(server, key.text(), id);
-  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
+  const auto earlier_max_lease = earlier_lease(server, key.text(), id);
+  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier_max_lease)
+                            : admission;
 }
 
 bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedMetadata>& versioned,
@@ -242,8 +246,9 @@ bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedM
 bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                              milliseconds lease, const Key& key) {
   // Reject a lease longer than the metadata records, because a server list change would not wait
-  // for it to expire. Also reject metadata whose id had already been replaced. It reveals a second
-  // server behind the address, which may have granted the key to another client.
+  // for it to expire. Also reject old metadata that reappears after this client has seen it
+  // replaced, because that reveals a second server behind the address, which may have granted the
+  // key to another client.
   if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
   if (server.restart_tracker().has_reappeared(*versioned->parsed, versioned->cas.sent_at))
     return false;
@@ -259,7 +264,7 @@ bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetada
 void Cluster::check(Server& server, const std::optional<VersionedMetadata>& versioned,
                     const Key& key) {
   if (!versioned) return;
-  if (!versioned->parsed) reject_metadata(server, versioned->text, key);
+  if (!versioned->parsed) raise_unrecognized_metadata(server, versioned->text, key);
   if (versioned->parsed->confirmed)
     update_lists_consulting_peers(membership_tracker_, server, *versioned, key);
   report_list_change(server);
@@ -271,9 +276,9 @@ bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   // During an outage every acquire gets here, so query the other servers at most once per second.
   constexpr std::chrono::seconds check_interval{1};
   const auto now = Clock::now();
-  auto last = refreshed_at_.load();
+  auto last = last_list_change_check_at_.load();
   if (last != Clock::time_point::min() && now < last + check_interval) return false;
-  if (!refreshed_at_.compare_exchange_strong(last, now)) return false;
+  if (!last_list_change_check_at_.compare_exchange_strong(last, now)) return false;
   return detect_list_change(membership_tracker_, unresponsive, key);
 }
 

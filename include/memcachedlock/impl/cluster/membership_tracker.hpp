@@ -40,11 +40,12 @@ struct Membership {
 /// server do. Thread safe.
 class ListMismatchCache {
  public:
-  /// Caches the failure and throws it for this key.
+  /// Caches the mismatch error, and throws it with `key` in the message.
   [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
-  /// Throws the last failure for this key too, if it is less than a second old.
+  /// Throws the cached mismatch error for `key`, if it affects `server` and is less than a second
+  /// old.
   void raise_if_recent(const Server& server, const std::string& key) const;
-  /// Whether there was a failure since the last clear().
+  /// Whether a mismatch that affects `server` was cached since the last clear(), however long ago.
   [[nodiscard]] bool has_mismatch(const Server& server) const;
   void clear();
 
@@ -69,7 +70,7 @@ class MembershipTracker {
   [[nodiscard]] const RoutingCache& known() const noexcept { return routing_cache_; }
   [[nodiscard]] ListMismatchCache& mismatch_cache() noexcept { return mismatch_cache_; }
   /// Returns the configured list, or the old list if the client was configured with `OLD>NEW`.
-  [[nodiscard]] const Routing& configured() const noexcept { return *configured_; }
+  [[nodiscard]] const Routing& configured() const noexcept { return *configured_list_; }
   [[nodiscard]] const Membership& membership() const noexcept {
     return *membership_.load(std::memory_order_acquire);
   }
@@ -79,9 +80,9 @@ class MembershipTracker {
   /// ServerError if its list is invalid.
   void learn(Server& server, const VersionedMetadata& versioned, const Key& key);
   /// Checks that this client's name for the server leads to the same machine as it does for other
-  /// clients. Each stored list records which of its names is the server's own. Throws ServersDiffer
-  /// if a list contains this client's name for the server, but records another name or none as its
-  /// own.
+  /// clients. The metadata on each server says which name in the list refers to that server. Throws
+  /// ServersDiffer if the list contains this client's name for the server, but the metadata gives
+  /// another name or none.
   void check_server_name(const Server& server, const ServerMetadata& metadata, const Key& key);
   /// Returns the Routing for a list in the server's metadata. Throws ServerError if the list is
   /// invalid.
@@ -102,13 +103,14 @@ class MembershipTracker {
 
  private:
   /// Returns the current or configured list that matches the stored `list`, or null if none does.
-  [[nodiscard]] const Routing* find_matching(const StoredServerList& list,
-                                             const Server& server) const;
+  [[nodiscard]] const Routing* find_matching_list(const StoredServerList& list,
+                                                  const Server& server) const;
   void check_server_name_in_list(const Server& server, const StoredServerList& list,
                                  const Key& key);
   /// Returns the membership that the client should use after seeing this metadata.
-  [[nodiscard]] Membership membership_after(Server& server, const VersionedMetadata& versioned,
-                                            const Key& key);
+  [[nodiscard]] Membership membership_from_metadata(Server& server,
+                                                    const VersionedMetadata& versioned,
+                                                    const Key& key);
   [[nodiscard]] Membership membership_during_change(const Server& server,
                                                     const ServerMetadata& metadata,
                                                     bool was_modified_without_reset,
@@ -121,14 +123,14 @@ class MembershipTracker {
   const ClientOptions& options_;
   RoutingCache routing_cache_;
   ListMismatchCache mismatch_cache_;
-  const Routing* configured_ = nullptr;
-  const Routing* configured_next_ = nullptr;
-  GrowOnlyList<Membership> memberships_;
+  const Routing* configured_list_ = nullptr;
+  const Routing* configured_new_list_ = nullptr;
+  GrowOnlyList<Membership> seen_memberships_;
   std::atomic<const Membership*> membership_{nullptr};
   std::atomic<const Membership*> last_list_change_{nullptr};
-  /// The minimum fencing epoch that the last server list change set for reassigned keys
-  /// (ServerMetadata::floor). If a server stores only the old list but has a higher epoch than
-  /// this, the change was reverted.
+  /// The minimum fencing epoch that the last server list change set for keys that move to another
+  /// server (ServerMetadata::floor). It is used to detect that the change was reverted, in which
+  /// case a server stores only the old list but has a higher epoch than this.
   std::atomic<std::uint64_t> list_change_min_epoch_{0};
   // The list that was last reported to the observer, or initially the configured list.
   std::atomic<const Routing*> last_reported_list_{nullptr};

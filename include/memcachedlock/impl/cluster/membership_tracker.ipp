@@ -31,33 +31,36 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
 MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptions& options)
     : options_(options), routing_cache_(options) {
   servers = strip_setting(servers);  // Quotation marks may enclose both lists.
-  const auto arrow = servers.find('>');
+  const auto separator_position = servers.find('>');
   try {
-    configured_ = &routing_cache_.routing(servers.substr(0, arrow));
+    configured_list_ = &routing_cache_.routing(servers.substr(0, separator_position));
   } catch (const InvalidServers&) {
-    // The `>` may be part of a password. Parse the whole text in that case, because only its error
-    // message redacts the password.
-    if (servers.find('@', arrow) != std::string_view::npos) (void)parse_servers(servers);
+    // The text was split at `>` as in `OLD>NEW`, but that character may belong to a password, as in
+    // `user:ab>cd@host`. The error for the first part would then reveal `ab`, because the parser
+    // recognizes credentials only by the `@`. So if an `@` follows, parse the whole text, which
+    // throws an error that hides the password.
+    if (servers.find('@', separator_position) != std::string_view::npos)
+      (void)parse_servers(servers);
     throw;
   }
-  if (arrow != std::string_view::npos) {
-    configured_next_ = &routing_cache_.routing(servers.substr(arrow + 1));
+  if (separator_position != std::string_view::npos) {
+    configured_new_list_ = &routing_cache_.routing(servers.substr(separator_position + 1));
   }
-  last_reported_list_.store(configured_);
-  set_membership({configured_, nullptr});
+  last_reported_list_.store(configured_list_);
+  set_membership({configured_list_, nullptr});
 }
 
 void MembershipTracker::learn(Server& server, const VersionedMetadata& versioned, const Key& key) {
   assert(versioned.parsed != nullptr);
   if (versioned.parsed->next) list_change_min_epoch_.store(versioned.parsed->floor);
-  const Membership next = membership_after(server, versioned, key);
+  const Membership next = membership_from_metadata(server, versioned, key);
   if (membership() == next) return;
   check_credentials_allow_lists(next, server, key);
   set_membership(next);
 }
 
 void MembershipTracker::set_membership(const Membership& next) {
-  const Membership& stored = memberships_.find_or_add(
+  const Membership& stored = seen_memberships_.find_or_add(
       [&](const Membership& candidate) { return candidate == next; }, next);
   membership_.store(&stored, std::memory_order_release);
   if (next.next != nullptr) last_list_change_.store(&stored);
@@ -65,15 +68,15 @@ void MembershipTracker::set_membership(const Membership& next) {
 
 const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& server,
                                              const Key& key) {
-  if (const Routing* const matching = find_matching(list, server)) return *matching;
+  if (const Routing* const matching = find_matching_list(list, server)) return *matching;
   try {
     const Routing& parsed = routing_cache_.routing(list.text);
     if (parsed.text() == list.text) return parsed;
   } catch (const InvalidServers&) {
-    // Another application may have written the item. reject_metadata() below reports it as
-    // unrecognized.
+    // Another application may have written the item. raise_unrecognized_metadata() below reports it
+    // as unrecognized.
   }
-  reject_metadata(server, list.text, key);
+  raise_unrecognized_metadata(server, list.text, key);
 }
 
 bool MembershipTracker::precedes(const StoredServerList& list, const Server& server,
@@ -107,10 +110,11 @@ void MembershipTracker::raise_servers_differ(const Server& server, const std::st
   mismatch_cache_.raise(failure, key.text());
 }
 
-const Routing* MembershipTracker::find_matching(const StoredServerList& list,
-                                                const Server& server) const {
+const Routing* MembershipTracker::find_matching_list(const StoredServerList& list,
+                                                     const Server& server) const {
   const Membership& current = membership();
-  for (const Routing* candidate : {current.list, current.next, configured_, configured_next_}) {
+  for (const Routing* candidate :
+       {current.list, current.next, configured_list_, configured_new_list_}) {
     if (matches_list(candidate, list, server)) return candidate;
   }
   return nullptr;
@@ -140,8 +144,9 @@ void MembershipTracker::check_server_name(const Server& server, const ServerMeta
   if (metadata.next) check_server_name_in_list(server, *metadata.next, key);
 }
 
-Membership MembershipTracker::membership_after(Server& server, const VersionedMetadata& versioned,
-                                               const Key& key) {
+Membership MembershipTracker::membership_from_metadata(Server& server,
+                                                       const VersionedMetadata& versioned,
+                                                       const Key& key) {
   const ServerMetadata& metadata = *versioned.parsed;
   check_server_name(server, metadata, key);
   // If the server never lost its metadata, only a server list change can have altered its list.
@@ -157,7 +162,8 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
   }
   if (matches_list(current.next, metadata.list, server)) return {current.next, nullptr};
   if (was_modified_without_reset) return {&routing_of(metadata.list, server, key), nullptr};
-  if (matches_list(configured_next_, metadata.list, server)) return {configured_next_, nullptr};
+  if (matches_list(configured_new_list_, metadata.list, server))
+    return {configured_new_list_, nullptr};
   if (is_repointed_hostname_marker(metadata)) {
     raise_servers_differ(
         server, metadata.list.text,
@@ -177,14 +183,15 @@ Membership MembershipTracker::membership_after(Server& server, const VersionedMe
       key);
 }
 
-/// Implements membership_after() for metadata that contains both lists of a server list change.
+/// Implements membership_from_metadata() for metadata that contains both lists of a server list
+/// change.
 Membership MembershipTracker::membership_during_change(const Server& server,
                                                        const ServerMetadata& metadata,
                                                        bool was_modified_without_reset,
                                                        const Key& key) {
   const Membership current = membership();
-  const Routing* list = find_matching(metadata.list, server);
-  const Routing* const next = find_matching(*metadata.next, server);
+  const Routing* list = find_matching_list(metadata.list, server);
+  const Routing* const next = find_matching_list(*metadata.next, server);
   if (list == nullptr && next == nullptr && !was_modified_without_reset) {
     raise_servers_differ(
         server, metadata.lists(),
@@ -193,9 +200,9 @@ Membership MembershipTracker::membership_during_change(const Server& server,
                     current.list->text(), server.name(), metadata.list.text, metadata.next->text),
         key);
   }
-  // Clients of a single server may call it by different names, so the stored old list may not match
-  // ours textually. If the new list matches, this is the change that the client is already
-  // following, so keep our version of the old list.
+  // If the old list has only one server, other clients may call that server by another name, so the
+  // stored old list may differ from ours as text. If the new list matches ours, this is still the
+  // server list change that this client already knows, so keep our spelling of the old list.
   const bool is_same_change =
       next != nullptr && next == current.next && metadata.list.has_single_server();
   if (list == nullptr && is_same_change && current.list->servers().size() == 1) list = current.list;
@@ -208,12 +215,12 @@ void MembershipTracker::check_credentials_allow_lists(const Membership& next, co
                                                       const Key& key) {
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
-    if (list == nullptr || list == configured_ || list == configured_next_) continue;
+    if (list == nullptr || list == configured_list_ || list == configured_new_list_) continue;
     raise_servers_differ(
         server, list->text(),
         fmt::format("{} is now used with \"{}\", but a client with credentials connects only to "
                     "its configured servers: configure it with the list \"{}>{}\"",
-                    server.name(), list->text(), configured_->text(), list->text()),
+                    server.name(), list->text(), configured_list_->text(), list->text()),
         key);
   }
 }
@@ -249,24 +256,24 @@ bool ListMismatchCache::applies_to(const Server& server) const {
 }
 
 void ListMismatchCache::clear() {
-  std::shared_ptr<const SharedFailure> none;
+  std::shared_ptr<const SharedFailure> old_failure;
   const MutexLock lock(atfork_mutex);
-  failure_.swap(none);
+  failure_.swap(old_failure);
 }
 
 Placement placement_of(MembershipTracker& membership_tracker, const ServerMetadata& metadata,
                        Server& server, const Key& key) {
   Placement placement;
-  const auto add_home = [&](const StoredServerList& list, Server*& other_home) {
+  const auto add_server_from_list = [&](const StoredServerList& list, Server*& other_server) {
     Server& home = membership_tracker.routing_of(list, server, key).server_of(key);
     if (&home == &server || home.name() == list.self) {
       placement.includes_this_server = true;
     } else {
-      other_home = &home;
+      other_server = &home;
     }
   };
-  add_home(metadata.list, placement.current_home);
-  if (metadata.next) add_home(*metadata.next, placement.next_home);
+  add_server_from_list(metadata.list, placement.current_home);
+  if (metadata.next) add_server_from_list(*metadata.next, placement.next_home);
   return placement;
 }
 

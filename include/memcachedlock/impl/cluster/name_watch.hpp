@@ -6,14 +6,15 @@
 
 namespace memcachedlock::detail {
 
-/// Returns true, once, if the host name now points to a different server that other clients already
-/// use, so that this client must switch to it. Must be called on every use of a server.
+/// Returns true if the host name now points to a different server that other clients already use,
+/// so that this client must switch to it. Each detection is reported to only one call. Must be
+/// called on every use of a server.
 ///
 /// A name may be repointed while the old server is still running. Existing clients then keep their
 /// connections to the old server while new clients connect to the new one, and both could grant the
 /// same lock. Existing clients therefore resolve the name in the background, at most once per
-/// second. If the new server is still unused, they leave a marker on it for 10 s, which stops new
-/// clients from locking there.
+/// second. If the new server is still unused, they write placeholder metadata to it that lasts 10
+/// s, which stops new clients from locking there.
 bool was_hostname_repointed(Server& server);
 
 /// Returns the options for a temporary Server that connects to one specific IP address of `server`.

@@ -33,7 +33,8 @@ struct HostnameState {
   std::atomic<bool> points_to_other_active_server{false};
 };
 
-/// The state is shared, because a HostnameCheck may outlive the server.
+/// Holds the HostnameState in a shared_ptr, because a background HostnameCheck may outlive the
+/// Server object.
 struct SharedHostnameState {
   const std::shared_ptr<HostnameState> state = std::make_shared<HostnameState>();
 };
@@ -101,8 +102,9 @@ class IncarnationCheck final : public Scheduler::Task {
         port_(server.address().port),
         options_(options_for_direct_connection(server)) {}
 
-  /// Checks the most recently seen process first. An exit can be proven only while the address
-  /// still refuses connections, and it may soon stop responding altogether.
+  /// Checks the most recently seen memcached process first, because that check is the most urgent.
+  /// A refused connection proves that the process has exited, but its host may be shut down soon
+  /// afterward, and a timeout proves nothing.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations running = incarnations_->running();
     for (auto incarnation = running.rbegin();
@@ -144,9 +146,9 @@ void check_incarnations_async(Server& server) noexcept try {
   // A server that is configured by IP address cannot have any other address.
   if (server.address().host == server.incarnations()->last().address) return;
   const auto now = Clock::now();
-  auto& slot = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
-  const auto* task = slot.find();
-  if (task == nullptr) task = &slot.get(std::make_shared<IncarnationCheck>(server));
+  auto& task_holder = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
+  const auto* task = task_holder.find();
+  if (task == nullptr) task = &task_holder.get(std::make_shared<IncarnationCheck>(server));
   (void)server.check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
 } catch (const std::exception&) {
   // No thread or memory was available. The next call retries.
@@ -162,10 +164,11 @@ bool was_hostname_repointed(Server& server) {
   if (state.points_to_other_active_server.exchange(false)) return true;
   const auto now = Clock::now();
   auto last = state.last_lookup.load();
-  // Skip the lookup on first use, because many processes exit soon afterward.
-  const bool is_first = last == Clock::time_point::min();
-  if (!is_first && now < last + check_interval) return false;
-  if (!state.last_lookup.compare_exchange_strong(last, now) || is_first) return false;
+  // Skip the DNS lookup the first time that this server is used, because many processes exit soon
+  // afterward and would not benefit from it.
+  const bool is_first_use = last == Clock::time_point::min();
+  if (!is_first_use && now < last + check_interval) return false;
+  if (!state.last_lookup.compare_exchange_strong(last, now) || is_first_use) return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
     (void)server.check_scheduler().schedule(std::make_shared<HostnameCheck>(server),

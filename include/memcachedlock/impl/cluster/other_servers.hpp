@@ -24,8 +24,8 @@ struct PeerResponse {
   std::optional<VersionedMetadata> metadata = {};
   std::string error = {};  ///< Empty if the read succeeded.
 };
-/// Reads the metadata of all `servers` in parallel. If a server fails slowly, opens its circuit
-/// breaker for 5 s.
+/// Reads the metadata of all `servers` in parallel. If a read takes long to fail, as with a
+/// timeout, opens that server's circuit breaker for 5 s.
 std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key);
 
 /// Updates the client's server lists from the metadata of `server`. On a mismatch, consults the

@@ -16,17 +16,18 @@ namespace memcachedlock::detail {
 namespace {
 
 void read_peer_metadata(PeerResponse& response, const Key& key) {
-  constexpr std::chrono::seconds open_duration{5};
+  constexpr std::chrono::seconds breaker_open_duration{5};
   Server& server = *response.from;
   const auto began = Clock::now();
   try {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Open the circuit breaker only after a slow failure. A server that refuses connections
-    // immediately costs callers no time, and may recover soon.
+    // Open the circuit breaker only if the request took long to fail. A server that refuses
+    // connections immediately costs callers no time, and may recover soon.
     if (server.is_slow_failure(Clock::now() - began)) {
-      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), open_duration);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(),
+                            breaker_open_duration);
     }
   } catch (const std::exception& error) {
     response.error = error.what();
@@ -63,7 +64,8 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
   for (Server* server : servers) {
     responses.push_back({server});
     try {
-      // Check the circuit breaker on this thread, because the worker threads have no CallerScope.
+      // Check the circuit breaker on this thread. Whether a server is skipped depends on the
+      // thread-local CallerScope, which the worker threads below do not have.
       server->throw_if_skipped(key.text());
       contacted.push_back(&responses.back());
     } catch (const Unavailable& error) {

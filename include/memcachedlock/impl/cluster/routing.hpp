@@ -1,4 +1,4 @@
-// Maps keys to their home servers, and caches the server lists that a client has seen.
+// Maps each key to the server that stores it, and caches the server lists that a client has seen.
 #pragma once
 
 #include <string>
@@ -34,7 +34,7 @@ class Routing {
   const std::vector<ServerAddress> addresses_;
   const std::string text_;
   const std::vector<Server*> servers_;
-  memcached_st* ring_;  // Used only for hashing, and never connects.
+  memcached_st* hash_ring_;  // Used only for hashing, and never connects.
 };
 
 /// Owns one Server per address and one Routing per list, all of which live as long as this object.

@@ -18,23 +18,23 @@ Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> serv
     : addresses_(std::move(addresses)),
       text_(list_text(addresses_)),
       servers_(std::move(servers)),
-      ring_(memcached_create(nullptr)) {
+      hash_ring_(memcached_create(nullptr)) {
   assert(!servers_.empty() && servers_.size() == addresses_.size());
-  if (ring_ == nullptr) throw std::bad_alloc();
-  memcached_behavior_set(ring_, MEMCACHED_BEHAVIOR_KETAMA, 1);
+  if (hash_ring_ == nullptr) throw std::bad_alloc();
+  memcached_behavior_set(hash_ring_, MEMCACHED_BEHAVIOR_KETAMA, 1);
   for (const ServerAddress& address : addresses_) {
     // The ring only hashes the host string, so the path of a Unix socket works too.
-    memcached_server_add(ring_, address.host.c_str(), address.port);
+    memcached_server_add(hash_ring_, address.host.c_str(), address.port);
   }
 }
 
-Routing::~Routing() { memcached_free(ring_); }
+Routing::~Routing() { memcached_free(hash_ring_); }
 
 Server& Routing::server_of(const Key& key) const {
   if (servers_.size() == 1) return *servers_.front();
   const std::string& item = key.placed_by();
-  const std::size_t first = memcached_generate_hash(ring_, item.data(), item.size());
-  return *servers_[(first + static_cast<std::size_t>(key.number())) % servers_.size()];
+  const std::size_t hashed_index = memcached_generate_hash(hash_ring_, item.data(), item.size());
+  return *servers_[(hashed_index + static_cast<std::size_t>(key.number())) % servers_.size()];
 }
 
 namespace {

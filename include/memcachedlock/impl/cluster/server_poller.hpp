@@ -26,9 +26,9 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster,
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until = {}) noexcept;
 
-/// A CallerScope that starts a background probe for each server whose circuit breaker is open. One
-/// request to an unresponsive server is always in flight, so callers can use the server again as
-/// soon as it responds.
+/// A CallerScope that starts a background recovery check (a probe) for each server whose circuit
+/// breaker is open. One request to an unresponsive server is always in flight, so callers can use
+/// the server again as soon as it responds.
 class ProbingScope final : public CallerScope {
  public:
   /// Keeps a reference to `cluster`.

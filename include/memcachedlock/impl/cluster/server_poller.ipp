@@ -22,16 +22,17 @@ milliseconds poll_interval(const Cluster& cluster, milliseconds lease) {
   return std::max(std::max(lease, cluster.options().restart_window) / 6, shortest_poll_interval);
 }
 
-Scheduler::Times poll_after(milliseconds delay) {
+Scheduler::Times poll_times_after(milliseconds delay) {
   return Scheduler::Times::low_priority(Clock::now() + delay);
 }
 
 Scheduler::Times next_probe_times(Server& server) {
-  const auto delay = std::chrono::ceil<milliseconds>(server.breaker().next_probe() - Clock::now());
-  return poll_after(std::max(delay, milliseconds(0)));
+  const auto delay =
+      std::chrono::ceil<milliseconds>(server.breaker().next_probe_at() - Clock::now());
+  return poll_times_after(std::max(delay, milliseconds(0)));
 }
 
-bool is_listed(const Cluster& cluster, const Server& server) {
+bool is_in_server_lists(const Cluster& cluster, const Server& server) {
   const auto listed = other_servers(cluster.membership(), nullptr);
   return std::ranges::find(listed, &server) != listed.end();
 }
@@ -63,7 +64,7 @@ class RestartPoll final : public Scheduler::Task {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
     poll_now(*cluster, server_, {}, limit);
-    const Scheduler::Times next = poll_after(2 * shortest_poll_interval);
+    const Scheduler::Times next = poll_times_after(2 * shortest_poll_interval);
     return next.due < repeat_until_.load() ? std::optional(next) : std::nullopt;
   }
 
@@ -81,7 +82,7 @@ class ServerPoll final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
-    if (is_listed(*cluster, server_)) poll_now(*cluster, server_, lease_, limit);
+    if (is_in_server_lists(*cluster, server_)) poll_now(*cluster, server_, lease_, limit);
     // Schedule the next poll of this server, and the first poll of any newly listed one.
     poll_servers(cluster, lease_);
     return std::nullopt;
@@ -104,38 +105,43 @@ class RecoveryProbe final : public Scheduler::Task {
     if (!cluster || !breaker.is_open()) return std::nullopt;
 
     const auto began = Clock::now();
-    if (began >= breaker.next_probe()) {
+    if (began >= breaker.next_probe_at()) {
       try {
         const CallerScope scope(CallerKind::probe);
         (void)read_metadata(server_, {});
       } catch (const Error&) {
-        // The Server has already reopened the circuit breaker, unless the probe failed quickly.
+        // Nothing needs to be done here. If this failure should keep the circuit breaker open,
+        // Server has already recorded it.
       }
       breaker.note_probe(began, Clock::now());
     }
 
-    // In two cases, keep probing only if a caller has skipped this server in the last 5 s. One is
-    // that the server is no longer in use, for example because no MemcachedClient is left. A
-    // running probe holds a reference to the cluster, so overlapping probes could keep it alive
-    // forever. The other is that each probe repeats expensive work, such as a failing TLS
-    // handshake.
+    // Normally, probe until the server recovers. In the two cases below, stop unless a caller has
+    // skipped this server in the last 5 s.
+    //
+    // If the server is no longer in use (for example, no MemcachedClient is left), probing must
+    // end, because each running probe holds a reference to the cluster and overlapping probes could
+    // keep it alive forever. If each probe repeats expensive work, such as a failing TLS handshake,
+    // probing without demand is wasteful.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
-    const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
+    const bool is_in_use = cluster->client_objects > 0 && is_in_server_lists(*cluster, server_);
     const bool should_continue =
-        (is_in_use && !is_costly_to_retry) || Clock::now() < requested_until_.load();
+        (is_in_use && !is_costly_to_retry) || Clock::now() < in_demand_until_.load();
     return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;
   }
 
-  void note_requested() noexcept { requested_until_.store(Clock::now() + std::chrono::seconds(5)); }
+  void note_caller_demand() noexcept {
+    in_demand_until_.store(Clock::now() + std::chrono::seconds(5));
+  }
 
  private:
-  std::atomic<Clock::time_point> requested_until_{};
+  std::atomic<Clock::time_point> in_demand_until_{};
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
 };
 
-/// The tasks that poll one server, if any.
-struct Pollers {
+/// The background tasks that poll one server. Each is created on first use.
+struct PollTasks {
   PerProcess<std::shared_ptr<ServerPoll>> regular;
   PerProcess<std::shared_ptr<RestartPoll>> after_restart;
   PerProcess<std::shared_ptr<RecoveryProbe>> recovery_probe;
@@ -146,12 +152,14 @@ struct Pollers {
 void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
                    milliseconds lease) noexcept {
   try {
-    auto& slot = server.state<Pollers>().regular;
-    const auto* poll = slot.find();
-    const bool is_new = poll == nullptr && !server.restart_tracker().has_seen_metadata();
-    if (poll == nullptr) poll = &slot.get(std::make_shared<ServerPoll>(cluster, server, lease));
+    auto& task_holder = server.state<PollTasks>().regular;
+    const auto* poll = task_holder.find();
+    const bool is_unused_server = poll == nullptr && !server.restart_tracker().has_seen_metadata();
+    if (poll == nullptr)
+      poll = &task_holder.get(std::make_shared<ServerPoll>(cluster, server, lease));
     server.acquire_scheduler().schedule(
-        *poll, poll_after(is_new ? milliseconds(0) : poll_interval(*cluster, lease)));
+        *poll,
+        poll_times_after(is_unused_server ? milliseconds(0) : poll_interval(*cluster, lease)));
   } catch (const std::exception&) {
     // No thread or memory was available. The next acquire retries.
   }
@@ -171,25 +179,25 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
                            Clock::time_point until) noexcept {
   try {
     const auto& poll =
-        server.state<Pollers>().after_restart.get(std::make_shared<RestartPoll>(cluster, server));
+        server.state<PollTasks>().after_restart.get(std::make_shared<RestartPoll>(cluster, server));
     poll->repeat_until(until);
-    // Add jitter. Creating the metadata takes several connections, and only the first client needs
-    // to do it.
+    // Delay the poll by a random time, so that the clients do not all recreate the metadata at
+    // once. That takes several connections, and only one client needs to do it.
     const milliseconds delay = random_time_below(shortest_poll_interval);
-    server.acquire_scheduler().schedule(poll, poll_after(delay));
+    server.acquire_scheduler().schedule(poll, poll_times_after(delay));
   } catch (const std::exception&) {
     // No thread or memory was available. The next request creates the metadata instead.
   }
 }
 
 void ProbingScope::start_probe(Server& server) const noexcept try {
-  // An unlisted server may be a temporary object for a single IP address, which a background probe
-  // could outlive.
-  if (!is_listed(*cluster_, server)) return server.breaker().close();
+  // Do not probe a server that is in none of the client's lists, because it may be a temporary
+  // Server object that is destroyed before the probe runs. Close its breaker instead.
+  if (!is_in_server_lists(*cluster_, server)) return server.breaker().close();
 
-  const auto& probe =
-      server.state<Pollers>().recovery_probe.get(std::make_shared<RecoveryProbe>(cluster_, server));
-  probe->note_requested();
+  const auto& probe = server.state<PollTasks>().recovery_probe.get(
+      std::make_shared<RecoveryProbe>(cluster_, server));
+  probe->note_caller_demand();
   server.acquire_scheduler().schedule(probe, next_probe_times(server));
 } catch (const std::exception&) {
   // Without a thread or memory for the probe, callers must contact the server themselves.

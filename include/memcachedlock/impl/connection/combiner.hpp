@@ -1,9 +1,11 @@
 // Batches the requests of several threads while all connections are in use (flat combining).
 //
+// A job is one thread's part of a request, and a lane is a permit to send one request.
+//
 // A combined request carries the writes of all its callers and a single `gets`. Each caller
-// receives its own part of the response, or the error with its own key. A `cas` that expects a
-// reply cannot be combined, so under load release() first reads the record and then removes its
-// entry in a second combined request.
+// receives its own part of the response. If the request fails, each caller gets an error that names
+// its own key. A `cas` that expects a reply cannot be combined, so under load release() first reads
+// the record and then removes its entry in a second combined request.
 #pragma once
 
 #include <array>
@@ -33,20 +35,22 @@ enum class OptimizeFor { latency, throughput };
 template <class Job, std::size_t max_batch_size>
 class Combiner {
  public:
-  explicit Combiner(std::size_t lanes) : lanes_(lanes) {}
+  explicit Combiner(std::size_t lanes) : max_senders_(lanes) {}
 
-  /// Whether a job would have to queue.
+  /// Whether a new job would have to queue, because the maximum number of threads is already
+  /// sending.
   [[nodiscard]] bool is_busy(OptimizeFor optimize_for) const noexcept {
-    return senders_.load() >= lanes_for(optimize_for);
+    return sender_count_.load() >= max_senders_for(optimize_for);
   }
 
-  /// Returns true once this or another thread has passed `job` to its `send` as part of a batch,
-  /// and rethrows any exception from that call. Returns false if the job is still queued when
-  /// `limit` expires.
+  /// Sends `job`, possibly in one batch with the jobs of other threads. Each caller supplies a
+  /// callback `send` that transmits a batch, but only one thread per batch calls its callback.
+  /// Returns true once the batch that contains `job` was sent, and rethrows the exception if
+  /// sending failed. Returns false if the job is still queued when `limit` expires.
   template <class Send>
   bool run(Job& job, OptimizeFor optimize_for, const WaitLimit& limit, const Send& send) {
     Waiter self(job, optimize_for);
-    if (!take_lane_or_enqueue(self) && !wait(self, limit)) return false;
+    if (!start_sending_or_enqueue(self) && !wait(self, limit)) return false;
     if (!self.is_sent) send_batch(self, send);
     if (self.error) std::rethrow_exception(self.error);
     return true;
@@ -54,43 +58,44 @@ class Combiner {
 
  private:
   struct Waiter {
-    Waiter(Job& its_job, OptimizeFor its_optimize_for)
-        : job(its_job), optimize_for(its_optimize_for) {}
+    Waiter(Job& queued_job, OptimizeFor preference) : job(queued_job), optimize_for(preference) {}
     Job& job;
     const OptimizeFor optimize_for;
-    Semaphore woken;
-    // False after a wakeup means that this thread was given a lane and must send the job itself.
+    Semaphore wakeup;
+    // False after a wakeup means that this thread was given a lane (a permit to send) and must send
+    // the job itself.
     bool is_sent = false;
     std::exception_ptr error;
   };
 
-  [[nodiscard]] std::size_t lanes_for(OptimizeFor optimize_for) const noexcept {
-    return optimize_for == OptimizeFor::latency ? lanes_ : 1 + (lanes_ - 1) / 4;
+  [[nodiscard]] std::size_t max_senders_for(OptimizeFor optimize_for) const noexcept {
+    return optimize_for == OptimizeFor::latency ? max_senders_ : 1 + (max_senders_ - 1) / 4;
   }
 
-  [[nodiscard]] bool has_lane_for(const Waiter& waiter) const MCL_REQUIRES(mutex_) {
+  [[nodiscard]] bool may_send_now(const Waiter& waiter) const MCL_REQUIRES(mutex_) {
     return !is_busy(queue_.size() >= max_batch_size ? OptimizeFor::latency : waiter.optimize_for);
   }
 
-  /// Takes a lane and returns true, or joins the queue and returns false.
-  bool take_lane_or_enqueue(Waiter& self) {
+  /// Takes a lane (a permit to send) and returns true, or joins the queue and returns false.
+  bool start_sending_or_enqueue(Waiter& self) {
     const MutexLock lock(mutex_);
-    if (!has_lane_for(self)) {
+    if (!may_send_now(self)) {
       queue_.push_back(&self);
       return false;
     }
-    ++senders_;
+    ++sender_count_;
     return true;
   }
 
   bool wait(Waiter& self, const WaitLimit& limit) {
     for (auto now = Clock::now(); now < limit.end(); now = Clock::now()) {
-      if (self.woken.wait_for(limit.end() - now)) return true;
+      if (self.wakeup.wait_for(limit.end() - now)) return true;
     }
     if (const MutexLock lock(mutex_); queue_.remove(&self) != 0) return false;
-    // Another thread has dequeued this waiter and will wake it, at the latest when that thread's
-    // request times out.
-    self.woken.wait();
+    // The wait has timed out, but another thread has already taken this job from the queue, so the
+    // job cannot be withdrawn. That thread wakes this one, at the latest when its own request times
+    // out.
+    self.wakeup.wait();
     return true;
   }
 
@@ -112,30 +117,32 @@ class Combiner {
     } catch (const std::exception&) {
       self.error = std::current_exception();
     }
-    if (Waiter* const next = pass_lane()) next->woken.post();
+    if (Waiter* const next = finish_and_pick_next_sender()) next->wakeup.post();
     for (Waiter* const other : std::span(batch).subspan(1, count - 1)) {
       other->is_sent = true;
       other->error = self.error;
-      other->woken.post();
+      other->wakeup.post();
     }
   }
 
-  /// Gives up the caller's lane. Returns the waiter that takes it over, or null if there is none.
-  Waiter* pass_lane() {
+  /// Gives up the caller's lane (its permit to send). Returns the waiter that takes it over, or
+  /// null if there is none.
+  Waiter* finish_and_pick_next_sender() {
     const MutexLock lock(mutex_);
-    --senders_;
-    if (queue_.empty() || !has_lane_for(*queue_.front())) return nullptr;
-    ++senders_;
+    --sender_count_;
+    if (queue_.empty() || !may_send_now(*queue_.front())) return nullptr;
+    ++sender_count_;
     Waiter* const next = queue_.front();
     queue_.pop_front();
     return next;
   }
 
-  const std::size_t lanes_;
+  const std::size_t max_senders_;
   Mutex mutex_;
   std::list<Waiter*> queue_ MCL_GUARDED_BY(mutex_);
-  // The number of lanes in use. Written only under `mutex_`, but read without it.
-  std::atomic<std::size_t> senders_{0};
+  // The number of threads that currently have a permit to send. Written only under `mutex_`, but
+  // read without it.
+  std::atomic<std::size_t> sender_count_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -52,10 +52,11 @@ class Connection {
   /// the connect together with the handshake.
   void begin(std::chrono::milliseconds limit);
   /// Whether the server has responded on this connection. libmemcached connects lazily, so a
-  /// connection that is not open yet may later reach another incarnation of the server.
+  /// connection that is not open yet may later reach a memcached process that has restarted in the
+  /// meantime.
   [[nodiscard]] bool is_open() const noexcept { return open_since_ != Clock::time_point::max(); }
-  /// Whether `cas` may be used on this connection, which requires that the server cannot have
-  /// restarted since the CAS id was read.
+  /// Whether the CAS id in `cas` may be sent over this connection. That requires proof that the
+  /// server has not restarted since the id was read, because a restarted server reuses CAS ids.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
   /// The server's numeric address, or the path of its socket; known after begin().
   [[nodiscard]] const std::string& peer() const noexcept { return peer_; }
@@ -76,7 +77,9 @@ class Connection {
   /// caller assumes a recent flush.
   std::int64_t read_last_flush();
   [[nodiscard]] bool has_read_clock() const noexcept { return incarnation_ != 0; }
-  /// ClockReading::incarnation() of the server; 0 if its clock was not read over this connection.
+  /// Identifies the run of memcached that this connection has reached (see
+  /// ClockReading::incarnation()). Returns 0 if the server's clock was not read over this
+  /// connection.
   [[nodiscard]] std::uint64_t incarnation() const noexcept { return incarnation_; }
 
   /// The command that writes an item, always sent with `noreply`. `remove` deletes the item only if
@@ -96,7 +99,8 @@ class Connection {
   static constexpr std::size_t max_keys = 257;
   /// The bytes that the binary protocol adds to each key.
   static constexpr std::size_t binary_header = 24;
-  /// Returns `count` scratch entries for building a request. The next request reuses them.
+  /// Returns `count` reusable Write objects for building a request. They are valid only until the
+  /// next request.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
   /// Sends all writes and then reads their keys with one `gets`, in a single round trip. Also reads
   /// the server metadata unless `metadata_key` is empty. The server executes the commands in order,
@@ -110,59 +114,62 @@ class Connection {
   /// Deletes the item if it still has this CAS id.
   CasResult compare_and_delete(std::string_view key, const Cas& cas);
   /// Sends a write without waiting for a response, so the caller does not learn the result.
-  void send_only(const Write& request);
+  void send_without_reply(const Write& request);
   /// Deletes an item regardless of its CAS id. Only for servers without compare-and-swap.
   void remove(std::string_view key);
 
  private:
-  struct Free {
+  struct HandleDeleter {
     void operator()(memcached_st* handle) const noexcept;
   };
-  void set_limit(std::chrono::milliseconds limit);
-  void find_server();
+  void set_socket_timeout(std::chrono::milliseconds limit);
+  void resolve_and_add_server();
   /// Calls `write`, which sends up to `size` bytes of storage commands without waiting for a
-  /// response. With TLS, also makes sure that the relay forwards them to the server.
+  /// response. With TLS, also makes sure that the TlsRelay, which encrypts libmemcached's traffic,
+  /// forwards the commands to the server.
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
   /// Sends the writes, and then one `gets` if there are keys.
   void send_all(std::span<const Write> batch, std::span<const std::string_view> keys);
-  void send_by_tls(std::span<const Write> batch, std::span<const std::string_view> keys);
-  /// Sends one `gets` for at most `max_keys`.
+  void send_in_tls_records(std::span<const Write> batch, std::span<const std::string_view> keys);
+  /// Sends one `gets` command for `keys`, of which there may be at most `max_keys`.
   void send_gets(std::span<const std::string_view> keys);
   /// Reads the response to send_gets(), and calls `store(name, value, cas)` for each item that was
   /// found. `store` returns whether that key was requested.
   template <class Store>
-  void fetch(const Store& store);
+  void read_gets_response(const Store& store);
   VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
   void write(const Write& request);
   [[noreturn]] void fail(int code);
-  /// Throws if abort_request() was called. libmemcached checks its limit only when it waits, and it
-  /// never waits while a server keeps sending. Call this before a round trip, and during a response
-  /// only if it is longer than any valid one, because a valid response may have arrived in time
-  /// while this thread was not running.
+  /// Throws if abort_request() was called. libmemcached notices an abort only when it has to wait
+  /// for data, so it would never stop reading from a server that keeps sending.
+  ///
+  /// Call this before each round trip. While reading a response, call it only once the response is
+  /// too long to be valid. A valid response should be accepted even after an abort, because it may
+  /// have arrived in time while this thread was descheduled.
   void throw_if_aborted() const;
   void record_response() noexcept;
 
   const ServerAddress& server_;
   const ClientOptions& options_;
-  std::unique_ptr<memcached_st, Free> handle_;
+  std::unique_ptr<memcached_st, HandleDeleter> handle_;
   // Null without TLS. Declared after `handle_`, which it uses, so that it is destroyed first.
   std::unique_ptr<TlsRelay> relay_;
   const std::uint64_t number_;
   Clock::time_point sent_at_{};
   // When the first response arrived, or max() while the connection is not open.
   Clock::time_point open_since_ = Clock::time_point::max();
-  std::chrono::milliseconds limit_;
+  std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
-  bool has_server_ = false;
+  bool is_server_added_ = false;
   std::string peer_;
   std::optional<int> descriptor_;
   bool needs_auth_;
   std::uint64_t incarnation_ = 0;
-  std::vector<Write> writes_;
-  std::array<std::string_view, max_keys> keys_;     // scratch space for the keys of one `gets`
-  std::string metadata_text_;                       // the server metadata as last read
-  std::shared_ptr<const ServerMetadata> metadata_;  // parsed from `metadata_text_`
+  std::vector<Write> write_buffer_;
+  std::array<std::string_view, max_keys> key_buffer_;  // scratch space for the keys of one `gets`
+  std::string metadata_text_;                          // the server metadata as last read
+  std::shared_ptr<const ServerMetadata> metadata_;     // parsed from `metadata_text_`
 };
 
 }  // namespace memcachedlock::detail

@@ -34,13 +34,13 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr const char* check_address = "; check the address and ClientOptions::protocol";
+constexpr const char* check_address_hint = "; check the address and ClientOptions::protocol";
 
 // The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
 // TTL. A `cas` with this expiry deletes the item.
 constexpr std::time_t in_the_past = 2'592'001;
 
-void set(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t value) {
+void set_behavior(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t value) {
   if (const auto code = memcached_behavior_set(handle, behavior, value); memcached_failed(code)) {
     throw std::invalid_argument(fmt::format("libmemcached: {}", memcached_strerror(handle, code)));
   }
@@ -50,7 +50,7 @@ void set(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t valu
 class NoReply {
  public:
   explicit NoReply(memcached_st* handle) : handle_(handle) {
-    set(handle_, MEMCACHED_BEHAVIOR_NOREPLY, 1);
+    set_behavior(handle_, MEMCACHED_BEHAVIOR_NOREPLY, 1);
   }
   ~NoReply() { memcached_behavior_set(handle_, MEMCACHED_BEHAVIOR_NOREPLY, 0); }
   NoReply(const NoReply&) = delete;
@@ -61,7 +61,7 @@ class NoReply {
 };
 
 /// Returns the local port of libmemcached's socket.
-std::uint16_t port_of(const memcached_st* handle) {
+std::uint16_t local_port_of(const memcached_st* handle) {
   return memcached_server_srcport(memcached_server_instance_by_position(handle, 0));
 }
 
@@ -74,29 +74,29 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   const void* const instance = memcached_server_instance_by_position(handle, 0);
   int descriptor = -1;
   std::memcpy(&descriptor, static_cast<const char*>(instance) + offset, sizeof descriptor);
-  return is_connection(descriptor, port_of(handle), peer) ? descriptor : -1;
+  return is_connection(descriptor, local_port_of(handle), peer) ? descriptor : -1;
 }
 
-bool is_store(const Connection::Write& request) {
+bool modifies_item(const Connection::Write& request) {
   return request.command != Connection::Command::read;
 }
 
-/// Returns the distinct keys of the writes and `metadata_key`. The result points into `memory`.
+/// Returns the distinct keys of the writes and `metadata_key`. The result points into `key_buffer`.
 std::span<const std::string_view> keys_to_read(
     std::span<const Connection::Write> batch, std::string_view metadata_key,
-    std::array<std::string_view, Connection::max_keys>& memory) {
+    std::array<std::string_view, Connection::max_keys>& key_buffer) {
   std::size_t count = 0;
   const auto add_key = [&](std::string_view key) {
-    const auto end = memory.begin() + static_cast<std::ptrdiff_t>(count);
-    if (std::find(memory.begin(), end, key) == end) memory.at(count++) = key;
+    const auto end = key_buffer.begin() + static_cast<std::ptrdiff_t>(count);
+    if (std::find(key_buffer.begin(), end, key) == end) key_buffer.at(count++) = key;
   };
   for (const Connection::Write& request : batch) add_key(request.key);
   if (!metadata_key.empty()) add_key(metadata_key);
-  return std::span(memory).first(count);
+  return std::span(key_buffer).first(count);
 }
 
-/// Stores one returned item in `found`. A record that this request's `add` has just written is not
-/// copied, because the caller still has it.
+/// Stores one returned item in `found`. If the item's value is the one that this request sent with
+/// `add`, it is not copied, because the caller still has it.
 void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
                     Snapshot& found) {
   found.matches_sent_value = !write.value.empty() && value == write.value;
@@ -123,22 +123,26 @@ Failure auth_failure(const ClientOptions& options) {
 }
 
 /// Translates a libmemcached error other than a timeout into a Failure. `system_errno` is the errno
-/// that libmemcached recorded, and `is_new` means that the connection has had no response yet.
+/// that libmemcached recorded, and `is_new_connection` means that the connection has had no
+/// response yet.
 Failure failure_of(memcached_return_t code, int system_errno, const ClientOptions& options,
-                   bool is_new) {
+                   bool is_new_connection) {
   using Kind = Failure::Kind;
-  constexpr const char* no_connection =
+  constexpr const char* cannot_connect_message =
       "cannot connect; check the network, and that memcached is running at that address";
-  const Kind broken_kind = is_new ? Kind::connection_rejected : Kind::disconnected;
+  const Kind closed_connection_kind =
+      is_new_connection ? Kind::connection_rejected : Kind::disconnected;
   // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
-  if (system_errno == EINPROGRESS) return {Kind::disconnected, no_connection};
+  if (system_errno == EINPROGRESS) return {Kind::disconnected, cannot_connect_message};
   if (system_errno != 0)
-    return {system_errno == ECONNRESET || system_errno == EPIPE ? broken_kind : Kind::disconnected,
+    return {system_errno == ECONNRESET || system_errno == EPIPE ? closed_connection_kind
+                                                                : Kind::disconnected,
             explain_errno(system_errno)};
   const std::string what = memcached_strerror(nullptr, code);
   switch (code) {
     case MEMCACHED_ERROR:
-      if (is_new) return {broken_kind, "it rejected a command; check its connection limit (-c)"};
+      if (is_new_connection)
+        return {closed_connection_kind, "it rejected a command; check its connection limit (-c)"};
       [[fallthrough]];
     case MEMCACHED_SERVER_ERROR:
     case MEMCACHED_SERVER_MEMORY_ALLOCATION_FAILURE:
@@ -148,15 +152,17 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
     case MEMCACHED_SERVER_TEMPORARILY_DISABLED:  // an earlier step of this request failed
     case MEMCACHED_HOST_LOOKUP_FAILURE:
     case MEMCACHED_FAIL_UNIX_SOCKET:
-      return {Kind::disconnected, no_connection};
+      return {Kind::disconnected, cannot_connect_message};
     case MEMCACHED_UNKNOWN_READ_FAILURE:
-      return {broken_kind, "its response cannot be parsed; check memcached and the network"};
+      return {closed_connection_kind,
+              "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
     case MEMCACHED_FAILURE:  // libmemcached 1.0.18, if the socket closes during a wait
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
-      return {broken_kind, is_new ? no_connection : connection_closed_message};
+      return {closed_connection_kind,
+              is_new_connection ? cannot_connect_message : connection_closed_message};
     case MEMCACHED_AUTH_PROBLEM:
       return {Kind::misconfigured,
               "offers no SASL mechanism that this host can use: install the Cyrus SASL modules "
@@ -165,21 +171,21 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
     case MEMCACHED_AUTH_CONTINUE:
       return auth_failure(options);
     default:
-      return {Kind::bad_response, what + check_address};
+      return {Kind::bad_response, what + check_address_hint};
   }
 }
 
-class Result {
+class FetchResult {
  public:
-  explicit Result(memcached_st* handle) {
+  explicit FetchResult(memcached_st* handle) {
     memcached_result_create(handle, &result_);
-    // With a count of 0, libmemcached reports every error as "not found": a refused connection,
-    // ERROR, and SERVER_ERROR out of memory.
+    // If the result's `count` field is 0, libmemcached reports every error as "not found": a
+    // refused connection, ERROR, and SERVER_ERROR out of memory.
     result_.count = 1;
   }
-  ~Result() { memcached_result_free(&result_); }
-  Result(const Result&) = delete;
-  Result& operator=(const Result&) = delete;
+  ~FetchResult() { memcached_result_free(&result_); }
+  FetchResult(const FetchResult&) = delete;
+  FetchResult& operator=(const FetchResult&) = delete;
   memcached_result_st* get() { return &result_; }
 
  private:
@@ -194,8 +200,8 @@ void Connection::write_and_read(std::span<const Write> batch, std::string_view m
                                 std::span<Snapshot> found) {
   assert(found.size() == batch.size());
   throw_if_aborted();
-  const auto to_read = keys_to_read(batch, metadata_key, keys_);
-  relay_ ? send_by_tls(batch, to_read) : send_all(batch, to_read);
+  const auto to_read = keys_to_read(batch, metadata_key, key_buffer_);
+  relay_ ? send_in_tls_records(batch, to_read) : send_all(batch, to_read);
 
   // Clear any partial results that an earlier, interrupted attempt has left in `found`.
   for (Snapshot& snapshot : found) {
@@ -204,7 +210,7 @@ void Connection::write_and_read(std::span<const Write> batch, std::string_view m
   }
 
   std::optional<VersionedMetadata> item;
-  fetch([&](std::string_view name, std::string_view value, const Cas& cas) {
+  read_gets_response([&](std::string_view name, std::string_view value, const Cas& cas) {
     bool was_requested = name == metadata_key;
     if (was_requested) item = parse_metadata(value, cas);
     // In a combined request, several writes may have the same key, and each needs the result.
@@ -230,38 +236,41 @@ Snapshot Connection::write_and_read(const Write& request, std::string_view metad
 }
 
 void Connection::send_all(std::span<const Write> batch, std::span<const std::string_view> keys) {
-  // Two system calls cost far less than a second packet, which wakes the server again.
-  const Cork cork(std::ranges::any_of(batch, is_store) ? descriptor() : -1);
+  // Cork the socket so that the writes and the `gets` leave in one TCP packet. Corking costs two
+  // system calls, which is far cheaper than a second packet that wakes the server again.
+  const Cork cork(std::ranges::any_of(batch, modifies_item) ? descriptor() : -1);
   for (const Write& request : batch) {
-    if (is_store(request)) write(request);
+    if (modifies_item(request)) write(request);
   }
   if (!keys.empty()) send_gets(keys);
 }
 
-/// The `x_or_y` commands send two memcached commands, first x and then y.
+/// Sends one write with `noreply`. Command::append_or_add and Command::remove_or_append each send
+/// two memcached commands, in the order of their names.
 void Connection::write(const Write& request) {
   memcached_st* const handle = handle_.get();
-  const NoReply quiet(handle);
+  const NoReply no_reply(handle);
   const std::string_view key = request.key;
-  const auto check = [this](memcached_return_t code) {
+  const auto throw_if_failed = [this](memcached_return_t code) {
     if (memcached_failed(code)) fail(code);
   };
 
   if (request.command == Command::remove || request.command == Command::remove_or_append) {
-    check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, request.cas.id));
+    throw_if_failed(
+        memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, request.cas.id));
   }
   if (request.command == Command::append || request.command == Command::append_or_add ||
       request.command == Command::remove_or_append) {
-    check(memcached_append(handle, key.data(), key.size(), request.log_ops.data(),
-                           request.log_ops.size(), 0, 0));
+    throw_if_failed(memcached_append(handle, key.data(), key.size(), request.log_ops.data(),
+                                     request.log_ops.size(), 0, 0));
   }
   if (request.command == Command::add || request.command == Command::append_or_add) {
-    check(memcached_add(handle, key.data(), key.size(), request.value.data(), request.value.size(),
-                        request.expiry, 0));
+    throw_if_failed(memcached_add(handle, key.data(), key.size(), request.value.data(),
+                                  request.value.size(), request.expiry, 0));
   }
   if (request.command == Command::cas) {
-    check(memcached_cas(handle, key.data(), key.size(), request.value.data(), request.value.size(),
-                        request.expiry, 0, request.cas.id));
+    throw_if_failed(memcached_cas(handle, key.data(), key.size(), request.value.data(),
+                                  request.value.size(), request.expiry, 0, request.cas.id));
   }
 }
 
@@ -279,21 +288,21 @@ void Connection::send_gets(std::span<const std::string_view> keys) {
 }
 
 template <class Store>
-void Connection::fetch(const Store& store) {
+void Connection::read_gets_response(const Store& store) {
   memcached_st* handle = handle_.get();
   memcached_return_t code{};
-  Result result(handle);
-  for (std::size_t items = 0;; ++items) {
+  FetchResult result(handle);
+  for (std::size_t item_count = 0;; ++item_count) {
     const memcached_result_st* found = memcached_fetch_result(handle, result.get(), &code);
     if (found == nullptr) break;
     if (code != MEMCACHED_SUCCESS) fail(code);
-    if (items >= max_keys) throw_if_aborted();
+    if (item_count >= max_keys) throw_if_aborted();
     const std::string_view name(memcached_result_key_value(found),
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
     if (!store(name, value, Cas{memcached_result_cas(found), number_, sent_at_})) {
       throw Failure(Failure::Kind::bad_response,
-                    fmt::format("the server responded with a different key{}", check_address));
+                    fmt::format("the server responded with a different key{}", check_address_hint));
     }
   }
 
@@ -308,7 +317,8 @@ void Connection::fetch(const Store& store) {
   record_response();
 }
 
-/// Parses the text only if it has changed since the last request, which is rare.
+/// Parses the server metadata. It rarely changes, so the previous result is reused if `text` is the
+/// same as in the last response.
 VersionedMetadata Connection::parse_metadata(std::string_view text, const Cas& cas) {
   if (text != metadata_text_) {
     auto item = ServerMetadata::parse(text);
@@ -319,8 +329,8 @@ VersionedMetadata Connection::parse_metadata(std::string_view text, const Cas& c
 }
 
 std::span<Connection::Write> Connection::writes(std::size_t count) {
-  if (writes_.size() < count) writes_.resize(count);
-  return std::span(writes_).first(count);
+  if (write_buffer_.size() < count) write_buffer_.resize(count);
+  return std::span(write_buffer_).first(count);
 }
 
 // Releasing
@@ -332,15 +342,17 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
   return compare_and_swap(key, "", in_the_past, cas);
 }
 
-/// A restart closes all connections. So if this connection got a response before the CAS id was
-/// read and still works, both belong to the same incarnation of the server.
+/// A restart closes all connections. So if this connection read the CAS id itself, or was already
+/// open when the id was read, a command on it can reach only the memcached process that issued the
+/// id.
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
   return cas.connection == number_ || open_since_ < cas.sent_at;
 }
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
                                        std::time_t expiry, const Cas& cas) {
-  // An empty value is a release, which is worth sending even after the deadline.
+  // An empty value releases the lock. Send a release even if the request was aborted for taking too
+  // long, because the key would otherwise stay locked until its lease expires.
   if (!value.empty()) throw_if_aborted();
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);
@@ -356,7 +368,7 @@ CasResult Connection::compare_and_swap(std::string_view key, std::string_view va
   }
 }
 
-void Connection::send_only(const Write& request) {
+void Connection::send_without_reply(const Write& request) {
   send(2 * request.key.size() + request.log_ops.size(), TlsRelay::Until::sent, [&] {
     const Cork cork(descriptor());
     write(request);
@@ -375,20 +387,21 @@ void Connection::remove(std::string_view key) {
 /// memcached before 1.6.39 stalls if one TLS record contains both the rest of a value and further
 /// commands. A long request is therefore sent in parts, each of which ends at a TLS record
 /// boundary.
-void Connection::send_by_tls(std::span<const Write> batch, std::span<const std::string_view> keys) {
+void Connection::send_in_tls_records(std::span<const Write> batch,
+                                     std::span<const std::string_view> keys) {
   // An upper bound on the protocol overhead of one write, in bytes.
   constexpr std::size_t command_overhead = 128;
   auto first = batch.begin();
   std::size_t size = 0;
   const auto send_part = [&](auto end, TlsRelay::Until until) {
-    const auto gets = until == TlsRelay::Until::responded ? keys : keys.first(0);
-    send(size, until, [&] { send_all({first, end}, gets); });
+    const auto keys_for_part = until == TlsRelay::Until::responded ? keys : keys.first(0);
+    send(size, until, [&] { send_all({first, end}, keys_for_part); });
     first = end;
     size = 0;
   };
 
   for (auto request = batch.begin(); request != batch.end(); ++request) {
-    if (!is_store(*request)) continue;
+    if (!modifies_item(*request)) continue;
     const std::size_t write_size = command_overhead + 2 * request->key.size() +
                                    request->log_ops.size() + request->value.size();
     if (size > 0 && size + write_size > TlsRelay::record_size)
@@ -407,15 +420,15 @@ void Connection::send_by_tls(std::span<const Write> batch, std::span<const std::
 template <class F>
 void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
   if (relay_ && is_open() && size <= TlsRelay::record_size)
-    return relay_->forward_request(std::cref(write), until, limit_);
+    return relay_->forward_request(std::cref(write), until, socket_timeout_);
   write();
-  if (relay_ && until == TlsRelay::Until::sent) relay_->flush(limit_);
+  if (relay_ && until == TlsRelay::Until::sent) relay_->flush(socket_timeout_);
 }
 
 // Setup, timeouts and errors
 
-void Connection::Free::operator()(memcached_st* handle) const noexcept {
-  const NoCancellation guard;  // memcached_free() sends `quit`
+void Connection::HandleDeleter::operator()(memcached_st* handle) const noexcept {
+  const NoCancellation guard;  // memcached_free() writes to the socket, a cancellation point
   memcached_free(handle);
 }
 
@@ -424,23 +437,26 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
       options_(options),
       handle_(memcached_create(nullptr)),
       number_(next_connection_number()),
-      limit_(options.operation_timeout),
+      socket_timeout_(options.operation_timeout),
       needs_auth_(!options.sasl_user.empty()) {
   memcached_st* handle = handle_.get();
   if (handle == nullptr) throw std::bad_alloc();
-  set(handle, MEMCACHED_BEHAVIOR_BINARY_PROTOCOL, options.protocol == Protocol::binary ? 1 : 0);
-  set(handle, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
-  set(handle, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_BINARY_PROTOCOL,
+               options.protocol == Protocol::binary ? 1 : 0);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
   // Use TCP keepalive, because firewalls drop connections that are idle for a few minutes.
-  set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPALIVE, 1);
-  set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, 30);
-  set(handle, MEMCACHED_BEHAVIOR_CONNECT_TIMEOUT,
-      static_cast<std::uint64_t>(options.connect_timeout.count()));
-  set(handle, MEMCACHED_BEHAVIOR_POLL_TIMEOUT, static_cast<std::uint64_t>(limit_.count()));
+  set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_KEEPALIVE, 1);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, 30);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_CONNECT_TIMEOUT,
+               static_cast<std::uint64_t>(options.connect_timeout.count()));
+  set_behavior(handle, MEMCACHED_BEHAVIOR_POLL_TIMEOUT,
+               static_cast<std::uint64_t>(socket_timeout_.count()));
 }
 
 bool Connection::supports_sasl() noexcept {
-  // A build with SASL rejects these arguments as invalid rather than as unsupported.
+  // Test for SASL by passing null arguments. libmemcached returns NOT_SUPPORTED if it was built
+  // without SASL, and an invalid-argument error otherwise.
   return memcached_set_sasl_auth_data(nullptr, nullptr, nullptr) != MEMCACHED_NOT_SUPPORTED;
 }
 
@@ -450,10 +466,10 @@ void Connection::set_password(const std::string& password) {
 }
 
 void Connection::begin(std::chrono::milliseconds limit) {
-  if (!has_server_) find_server();
+  if (!is_server_added_) resolve_and_add_server();
   if (relay_) relay_->begin();
   sent_at_ = Clock::now();
-  set_limit(limit);
+  set_socket_timeout(limit);
   if (!needs_auth_) return;
 
   const SaslExitGuard guard;
@@ -466,21 +482,21 @@ void Connection::begin(std::chrono::milliseconds limit) {
 }
 
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
-void Connection::find_server() {
+void Connection::resolve_and_add_server() {
   peer_ = server_.is_unix_socket()
               ? server_.host
               : reachable_address(server_.host, server_.port, options_.connect_timeout);
   memcached_st* const handle = handle_.get();
   if (const auto tls = tls_options_for(server_, options_)) {
     relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_, server_.port}, *tls, options_,
-                                        [handle] { return port_of(handle); });
+                                        [handle] { return local_port_of(handle); });
   }
   const auto code = relay_ ? memcached_server_add(handle, "127.0.0.1", relay_->port())
                     : server_.is_unix_socket()
                         ? memcached_server_add_unix_socket(handle, peer_.c_str())
                         : memcached_server_add(handle, peer_.c_str(), server_.port);
   if (memcached_failed(code)) fail(code);
-  has_server_ = true;
+  is_server_added_ = true;
 }
 
 int Connection::descriptor() {
@@ -504,14 +520,15 @@ void Connection::abort_request() noexcept {
   std::atomic_ref(handle_->poll_timeout).store(0, std::memory_order_relaxed);
 }
 
-void Connection::set_limit(std::chrono::milliseconds limit) {
-  if (limit == limit_) return;
-  limit_ = limit;
-  set(handle_.get(), MEMCACHED_BEHAVIOR_POLL_TIMEOUT, static_cast<std::uint64_t>(limit.count()));
+void Connection::set_socket_timeout(std::chrono::milliseconds limit) {
+  if (limit == socket_timeout_) return;
+  socket_timeout_ = limit;
+  set_behavior(handle_.get(), MEMCACHED_BEHAVIOR_POLL_TIMEOUT,
+               static_cast<std::uint64_t>(limit.count()));
 }
 
 void Connection::throw_if_aborted() const {
-  if (is_aborted_.load(std::memory_order_relaxed)) raise_no_response(limit_);
+  if (is_aborted_.load(std::memory_order_relaxed)) raise_no_response(socket_timeout_);
 }
 
 void Connection::fail(int code) {
@@ -525,14 +542,14 @@ void Connection::fail(int code) {
                   "connections to all ports of 127.0.0.1 in this host's firewall");
   }
 
-  if (is_timeout && is_open()) raise_no_response(limit_);
+  if (is_timeout && is_open()) raise_no_response(socket_timeout_);
   if (is_timeout) {
     Failure timeout(
         Failure::Kind::timeout,
         fmt::format(
             "no response within {} ms on a new connection; check the host and its firewall, and "
             "whether memcached is hung or expects SASL or another protocol (-B)",
-            limit_.count()));
+            socket_timeout_.count()));
     timeout.is_first_request = true;
     throw timeout;
   }
@@ -547,10 +564,10 @@ Statistics Connection::statistics(const char* group) {
   // Exceptions must not propagate through libmemcached, so the callback stores them here.
   std::exception_ptr error;
   constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
-  std::size_t lines = 0;
+  std::size_t line_count = 0;
   auto add = [&](std::string_view name, std::string_view value) {
     try {
-      if (++lines > max_lines) throw_if_aborted();
+      if (++line_count > max_lines) throw_if_aborted();
       stats.emplace(name, value);
     } catch (const std::exception&) {
       error = std::current_exception();
@@ -584,8 +601,9 @@ ClockReading Connection::read_clock() {
     const auto result =
         found != stats.end() ? parse_number<std::int64_t>(found->second) : std::nullopt;
     if (!result) {
-      throw Failure(Failure::Kind::bad_response,
-                    fmt::format("`stats` does not report time, uptime and pid{}", check_address));
+      throw Failure(
+          Failure::Kind::bad_response,
+          fmt::format("`stats` does not report time, uptime and pid{}", check_address_hint));
     }
     return *result;
   };
@@ -615,15 +633,16 @@ Statistics Connection::read_settings() try {
 } catch (const Failure& failure) {
   open_since_ = Clock::time_point::max();  // libmemcached may have closed its socket
   const auto code = memcached_last_error(handle_.get());
-  const bool is_refused = failure.kind == Failure::Kind::bad_response || code == MEMCACHED_ERROR ||
-                          code == MEMCACHED_SERVER_ERROR || code == MEMCACHED_UNKNOWN_READ_FAILURE;
-  if (!is_refused) throw;
+  const bool is_command_rejected = failure.kind == Failure::Kind::bad_response ||
+                                   code == MEMCACHED_ERROR || code == MEMCACHED_SERVER_ERROR ||
+                                   code == MEMCACHED_UNKNOWN_READ_FAILURE;
+  if (!is_command_rejected) throw;
   return {};
 }
 
 std::int64_t Connection::read_last_flush() try {
-  // The setting `oldest` is the second before the flush, on a clock that is 60 s ahead of the
-  // uptime.
+  // memcached's setting `oldest` holds the time of the last flush minus 1 s, on a clock that shows
+  // the uptime plus 60 s. Subtracting 59 therefore gives the uptime at the flush.
   constexpr std::int64_t uptime_offset = 59;
   const auto oldest = parse_number<std::int64_t>(read_settings()["oldest"]);
   return std::max(oldest.value_or(0), uptime_offset) - uptime_offset;

@@ -27,10 +27,10 @@ class ConnectionPool {
  public:
   class PooledConnection;
 
-  /// At most `max_connections` connections are open at once. `handshakes` is null if new
+  /// At most `max_connections` connections are open at once. `handshake_throttle` is null if new
   /// connections need neither a TLS handshake nor authentication.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options,
-                 std::size_t max_connections, HandshakeThrottle* handshakes);
+                 std::size_t max_connections, HandshakeThrottle* handshake_throttle);
 
   /// Returns an idle or new connection, or nullopt if none became available within `limit`. Does
   /// not contact the server.
@@ -38,52 +38,55 @@ class ConnectionPool {
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   /// Whether any connection, idle or in use, has completed a request.
-  [[nodiscard]] bool has_open();
+  [[nodiscard]] bool has_open_connection();
   [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
   /// Stops opening connections for one second, so that requests wait for the open ones instead.
   /// Called after a new connection has failed.
-  void stop_growing();
+  void pause_new_connections();
   /// If no connection is idle, makes requests wait up to `time` for an open connection before they
   /// open a new one.
-  void delay_growth(Clock::duration time);
-  /// Closes the idle connections, except those whose incarnation() is `kept_incarnation`.
+  void delay_new_connections(Clock::duration time);
+  /// Closes the idle connections, except those to the run of memcached that `kept_incarnation`
+  /// identifies.
   void discard_idle(std::optional<std::uint64_t> kept_incarnation = {});
 
  private:
   /// An idle connection or, if `connection` is null, permission to open one.
-  struct Loan {
+  struct ConnectionOrPermit {
     std::unique_ptr<Connection> connection = {};
     HandshakeThrottle::Permit handshake = {};
   };
   /// A thread that waits for a connection.
   struct Waiter {
-    std::condition_variable_any woken;
+    std::condition_variable_any wakeup;
     std::unique_ptr<Connection> connection;  // set by check_in() to end the wait
   };
 
-  /// Returns nullopt if `limit` expires first.
-  std::optional<Loan> check_out(const WaitLimit& limit);
-  [[nodiscard]] bool may_grow() const MCL_REQUIRES(mutex_);
-  std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
+  /// Waits for an idle connection or for permission to open a new one. Returns nullopt if `limit`
+  /// expires first.
+  std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
+  [[nodiscard]] bool may_open_connection() const MCL_REQUIRES(mutex_);
+  std::optional<ConnectionOrPermit> try_reserve_new_connection() MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Hands the connection to the thread that has waited longest, or adds it to the idle list. A
   /// null `connection` means that the borrower has closed it.
-  void check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept;
+  void check_in(std::unique_ptr<Connection> connection, bool was_already_open) noexcept;
 
   const ServerAddress& address_;
   const ClientOptions& options_;
   const std::size_t max_connections_;
-  HandshakeThrottle* const handshakes_;
+  HandshakeThrottle* const handshake_throttle_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
   std::size_t connection_count_ MCL_GUARDED_BY(mutex_) = 0;
-  // How many of `connection_count_` are still on their first request.
-  std::size_t opening_ MCL_GUARDED_BY(mutex_) = 0;
-  Clock::time_point grows_from_ MCL_GUARDED_BY(mutex_){};
+  // The number of connections that are still on their first request. They are included in
+  // `connection_count_`.
+  std::size_t opening_count_ MCL_GUARDED_BY(mutex_) = 0;
+  Clock::time_point no_new_connections_until_ MCL_GUARDED_BY(mutex_){};
 };
 
 /// A connection that one thread has borrowed for one request. The destructor closes the connection
@@ -97,25 +100,28 @@ class ConnectionPool::PooledConnection {
 
   Connection& operator*() const { return *connection_; }
   Connection* operator->() const { return connection_.get(); }
-  [[nodiscard]] bool used_before() const noexcept { return used_before_; }
-  /// Calls Connection::begin(), and then releases the handshake permit.
+  [[nodiscard]] bool was_already_open() const noexcept { return was_already_open_; }
+  /// Calls Connection::begin(), which performs the TLS handshake and authentication of a new
+  /// connection. Then releases the HandshakeThrottle permit, so that another connection may start
+  /// its handshake.
   void begin(std::chrono::milliseconds limit);
   /// Makes the destructor return the connection to the pool. Call this only after the complete
   /// response has arrived.
-  void keep() noexcept { keep_ = true; }
+  void keep() noexcept { should_return_to_pool_ = true; }
   /// Closes the pool's idle connections after this one has failed. They are probably broken too,
   /// because the server is down or a firewall has dropped them.
   void discard_idle() { pool_->discard_idle(); }
 
  private:
   friend class ConnectionPool;
-  PooledConnection(ConnectionPool& pool, Loan loan, bool used_before) noexcept;
+  PooledConnection(ConnectionPool& pool, ConnectionOrPermit checked_out,
+                   bool was_already_open) noexcept;
 
   ConnectionPool* pool_;
   std::unique_ptr<Connection> connection_;
-  HandshakeThrottle::Permit handshake_;
-  bool used_before_;
-  bool keep_ = false;
+  HandshakeThrottle::Permit handshake_permit_;
+  bool was_already_open_;
+  bool should_return_to_pool_ = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -10,100 +10,106 @@
 namespace memcachedlock::detail {
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
-                               std::size_t max_connections, HandshakeThrottle* handshakes)
+                               std::size_t max_connections, HandshakeThrottle* handshake_throttle)
     : address_(address),
       options_(options),
       max_connections_(max_connections),
-      handshakes_(handshakes) {}
+      handshake_throttle_(handshake_throttle) {}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
   return connection_count_;
 }
 
-bool ConnectionPool::has_open() {
+bool ConnectionPool::has_open_connection() {
   const MutexLock lock(mutex_);
-  return connection_count_ > opening_;
+  return connection_count_ > opening_count_;
 }
 
-void ConnectionPool::stop_growing() {
+void ConnectionPool::pause_new_connections() {
   const MutexLock lock(mutex_);
-  grows_from_ = Clock::now() + std::chrono::seconds(1);
+  no_new_connections_until_ = Clock::now() + std::chrono::seconds(1);
 }
 
-void ConnectionPool::delay_growth(Clock::duration time) {
+void ConnectionPool::delay_new_connections(Clock::duration time) {
   const MutexLock lock(mutex_);
-  if (idle_.empty()) grows_from_ = std::max(grows_from_, Clock::now() + time);
+  if (idle_.empty())
+    no_new_connections_until_ = std::max(no_new_connections_until_, Clock::now() + time);
 }
 
-bool ConnectionPool::may_grow() const {
+bool ConnectionPool::may_open_connection() const {
   return connection_count_ < max_connections_ &&
-         (connection_count_ == opening_ || Clock::now() >= grows_from_);
+         (connection_count_ == opening_count_ || Clock::now() >= no_new_connections_until_);
 }
 
 bool ConnectionPool::is_exhausted() {
   const MutexLock lock(mutex_);
-  return idle_.empty() && !may_grow();
+  return idle_.empty() && !may_open_connection();
 }
 
-/// The renewal thread does not wait for other handshakes, because after a restart holders must
-/// reclaim their locks before anyone else acquires them.
-std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
-  if (!may_grow()) return std::nullopt;
-  Loan loan;
-  if (handshakes_ != nullptr) {
+/// Returns permission to open a new connection, or nullopt if the pool may not grow now or too many
+/// TLS or SASL handshakes are in progress. The lease renewal thread is exempt from the handshake
+/// limit, because after a server restart it must restore the erased locks before other clients
+/// acquire them.
+std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection() {
+  if (!may_open_connection()) return std::nullopt;
+  ConnectionOrPermit checked_out;
+  if (handshake_throttle_ != nullptr) {
     using Priority = HandshakeThrottle::Priority;
     const Priority priority = connection_count_ > 0 ? Priority::optional : Priority::normal;
-    loan.handshake = handshakes_->try_begin(
+    checked_out.handshake = handshake_throttle_->try_begin(
         Scheduler::has_role(Scheduler::Role::renewing) ? Priority::urgent : priority, Clock::now());
-    if (!loan.handshake) return std::nullopt;
+    if (!checked_out.handshake) return std::nullopt;
   }
   ++connection_count_;
-  ++opening_;
-  return loan;
+  ++opening_count_;
+  return checked_out;
 }
 
-std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& limit) {
+std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
+    const WaitLimit& limit) {
   const MutexLock lock(mutex_);
   if (!idle_.empty()) {
-    Loan idle{std::move(idle_.back())};
+    ConnectionOrPermit idle{std::move(idle_.back())};
     idle_.pop_back();
     return idle;
   }
-  std::optional<Loan> loan = try_to_open();
-  if (loan) return loan;
+  std::optional<ConnectionOrPermit> checked_out = try_reserve_new_connection();
+  if (checked_out) return checked_out;
 
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
-  while (!loan && Clock::now() < limit.end()) {
-    // The first waiter polls, because nothing wakes it when `grows_from_` passes or a handshake
-    // permit becomes available.
-    constexpr std::chrono::milliseconds poll{2};
-    const bool polls = own == waiters_.begin() && connection_count_ < max_connections_;
-    self.woken.wait_until(mutex_, polls ? Clock::now() + poll : limit.end());
-    if (self.connection) return Loan{std::move(self.connection)};
-    loan = try_to_open();
+  while (!checked_out && Clock::now() < limit.end()) {
+    // The first waiter polls, because no notification is sent when the pool may open connections
+    // again, either because `no_new_connections_until_` has passed or because another handshake has
+    // finished.
+    constexpr std::chrono::milliseconds recheck_interval{2};
+    const bool should_poll = own == waiters_.begin() && connection_count_ < max_connections_;
+    self.wakeup.wait_until(mutex_, should_poll ? Clock::now() + recheck_interval : limit.end());
+    if (self.connection) return ConnectionOrPermit{std::move(self.connection)};
+    checked_out = try_reserve_new_connection();
   }
   waiters_.erase(own);
   wake_first_waiter();
-  return loan;
+  return checked_out;
 }
 
 void ConnectionPool::wake_first_waiter() {
   if (!waiters_.empty() && connection_count_ < max_connections_)
-    waiters_.front()->woken.notify_one();
+    waiters_.front()->wakeup.notify_one();
 }
 
-void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept {
+void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
+                              bool was_already_open) noexcept {
   const MutexLock lock(mutex_);
-  if (!used_before) --opening_;
+  if (!was_already_open) --opening_count_;
   assert(idle_.size() < connection_count_ && connection_count_ <= max_connections_);
   if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
     waiters_.pop_front();
     next.connection = std::move(connection);
     // Notify under the mutex, because the waiter may destroy `next` once the mutex is released.
-    next.woken.notify_one();
+    next.wakeup.notify_one();
     return wake_first_waiter();
   }
   try {
@@ -111,34 +117,36 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_
       idle_.push_back(std::move(connection));
       return;
     }
-  } catch (const std::bad_alloc&) {  // the connection is closed instead
+  } catch (const std::bad_alloc&) {  // no room in the idle list, so close the connection
   }
   --connection_count_;
   wake_first_waiter();
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
-  auto loan = check_out(limit);
-  if (!loan) return std::nullopt;
-  const bool used_before = loan->connection != nullptr;
+  auto checked_out = check_out(limit);
+  if (!checked_out) return std::nullopt;
+  const bool was_already_open = checked_out->connection != nullptr;
   try {
-    if (!used_before) loan->connection = std::make_unique<Connection>(address_, options_);
+    if (!was_already_open)
+      checked_out->connection = std::make_unique<Connection>(address_, options_);
   } catch (...) {
-    check_in(nullptr, used_before);
+    check_in(nullptr, was_already_open);
     throw;
   }
-  return PooledConnection(*this, *std::move(loan), used_before);
+  return PooledConnection(*this, *std::move(checked_out), was_already_open);
 }
 
-ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan loan,
-                                                   bool used_before) noexcept
+ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool,
+                                                   ConnectionOrPermit checked_out,
+                                                   bool was_already_open) noexcept
     : pool_(&pool),
-      connection_(std::move(loan.connection)),
-      handshake_(std::move(loan.handshake)),
-      used_before_(used_before) {}
+      connection_(std::move(checked_out.connection)),
+      handshake_permit_(std::move(checked_out.handshake)),
+      was_already_open_(was_already_open) {}
 
 void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
-  const HandshakeThrottle::Permit handshake = std::move(handshake_);
+  const HandshakeThrottle::Permit handshake = std::move(handshake_permit_);
   const auto began = handshake ? Clock::now() : Clock::time_point{};
   try {
     connection_->begin(limit);
@@ -151,16 +159,16 @@ void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
 
 ConnectionPool::PooledConnection::~PooledConnection() {
   if (connection_ == nullptr) return;  // moved from
-  if (!keep_) connection_.reset();
-  pool_->check_in(std::move(connection_), used_before_);
+  if (!should_return_to_pool_) connection_.reset();
+  pool_->check_in(std::move(connection_), was_already_open_);
 }
 
 void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation) {
-  std::vector<std::unique_ptr<Connection>> broken;
+  std::vector<std::unique_ptr<Connection>> to_close;
   const MutexLock lock(mutex_);
-  broken.reserve(idle_.size());
+  to_close.reserve(idle_.size());
   for (auto& connection : idle_) {
-    if (connection->incarnation() != kept_incarnation) broken.push_back(std::move(connection));
+    if (connection->incarnation() != kept_incarnation) to_close.push_back(std::move(connection));
   }
   connection_count_ -= std::erase(idle_, nullptr);
 }

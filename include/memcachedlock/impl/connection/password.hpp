@@ -1,4 +1,5 @@
-// Which form of the client's password a server accepts.
+// Remembers whether a server accepts the client's password as given, or only without its newlines
+// and byte order mark.
 #pragma once
 
 #include <atomic>
@@ -18,11 +19,12 @@ class Password {
       : original_(original), trimmed_(without_bom_and_newlines(original)) {}
 
   [[nodiscard]] const std::string* preferred_form() const noexcept { return preferred_.load(); }
-  /// Makes the form other than `refused` the preferred one and returns it. Returns null if both
-  /// forms are identical.
-  const std::string* switch_after_rejection(const std::string* refused) noexcept {
+  /// Switches from the trimmed to the original password, or the reverse, after the server has
+  /// rejected `rejected_form`. Returns the form to try next. Returns null if both forms are
+  /// identical.
+  const std::string* switch_after_rejection(const std::string* rejected_form) noexcept {
     if (original_ == trimmed_) return nullptr;
-    return preferred_ = refused == &original_ ? &trimmed_ : &original_;
+    return preferred_ = rejected_form == &original_ ? &trimmed_ : &original_;
   }
 
  private:

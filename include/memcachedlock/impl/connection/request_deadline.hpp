@@ -27,11 +27,11 @@ class RequestDeadline {
   [[nodiscard]] bool end() noexcept;
 
  private:
-  class Watch;
+  class WatchdogTask;
 
-  Watch& watch_;
+  WatchdogTask& watchdog_;
   Connection* connection_;  // null after end()
-  const SignalMask no_signals_;
+  const SignalMask blocked_signals_;
 };
 
 }  // namespace memcachedlock::detail

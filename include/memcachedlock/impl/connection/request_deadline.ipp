@@ -13,28 +13,28 @@
 
 namespace memcachedlock::detail {
 
-/// The watchdog task that aborts this process's overdue requests. Each time limit is split in two
-/// halves, and the second half starts only when this task sees the first one expire. A pause of the
-/// whole process (such as CPU throttling) therefore cannot use up the limit of a request that has
-/// not been sent yet.
-class RequestDeadline::Watch final : public Scheduler::Task,
-                                     public std::enable_shared_from_this<Watch> {
+/// The watchdog task that aborts this process's overdue requests. The whole process may be paused
+/// (for example by CPU throttling) before a request is even sent, and such a pause must not use up
+/// the request's time limit. Each limit is therefore split into two halves, and the second half
+/// starts only when this task runs and finds that the first has expired.
+class RequestDeadline::WatchdogTask final : public Scheduler::Task,
+                                            public std::enable_shared_from_this<WatchdogTask> {
  public:
-  static Watch& instance() {
+  static WatchdogTask& instance() {
     struct Singleton {
-      const std::shared_ptr<Watch> watch = std::make_shared<Watch>();
+      const std::shared_ptr<WatchdogTask> watch = std::make_shared<WatchdogTask>();
     };
     static constinit PerProcessForever<Singleton> singleton;
     return *singleton.get().watch;
   }
 
   void begin(Connection& connection, Clock::time_point now, std::chrono::milliseconds limit) {
-    const Clock::duration half = limit.count() * std::chrono::microseconds(500);
-    const auto deadline = now + half;
+    const Clock::duration half_limit = limit.count() * std::chrono::microseconds(500);
+    const auto deadline = now + half_limit;
     {
       const MutexLock lock(mutex_);
-      requests_.push_back({&connection, deadline, half});
-      latest_half_ = half;
+      requests_.push_back({&connection, deadline, half_limit});
+      last_request_half_limit_ = half_limit;
       if (next_check_ <= deadline) return;
       // Set before the task is scheduled, because run() may be called at once.
       next_check_ = deadline;
@@ -48,8 +48,8 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     }
   }
 
-  /// Stops watching a request. Returns false if it was aborted, possibly after its response
-  /// arrived.
+  /// Stops enforcing the time limit of the request on `connection`. Returns false if it was
+  /// aborted, possibly after its response arrived.
   bool end(const Connection* connection) noexcept {
     const MutexLock lock(mutex_);
     const auto found = std::ranges::find(requests_, connection, &Request::connection);
@@ -65,7 +65,8 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     next_check_ = Clock::time_point::max();
     for (Request& request : requests_) {
       if (request.is_aborted) continue;
-      if (request.deadline <= now) request.deadline = now + std::exchange(request.second_half, {});
+      if (request.deadline <= now)
+        request.deadline = now + std::exchange(request.remaining_half_limit, {});
       if (request.deadline <= now) {
         request.is_aborted = true;
         request.connection->abort_request();
@@ -75,13 +76,14 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     }
     // If there was a request since the last check, stay scheduled even if none is in flight, so
     // that the next request does not have to wake the watchdog thread.
-    if (const auto half = std::exchange(latest_half_, {}); half.count() > 0)
-      next_check_ = std::min(next_check_, now + half);
+    if (const auto half_limit = std::exchange(last_request_half_limit_, {}); half_limit.count() > 0)
+      next_check_ = std::min(next_check_, now + half_limit);
     if (next_check_ == Clock::time_point::max()) return std::nullopt;
     return Scheduler::Times::at(next_check_);
   }
 
-  /// Makes the next request schedule the task again.
+  /// Records that this watchdog task is no longer scheduled, so that the next request schedules it
+  /// again.
   void on_stop() override {
     const MutexLock lock(mutex_);
     next_check_ = Clock::time_point::max();
@@ -90,27 +92,28 @@ class RequestDeadline::Watch final : public Scheduler::Task,
  private:
   struct Request {
     Connection* connection;
-    Clock::time_point deadline;   // when the current half of the limit expires
-    Clock::duration second_half;  // zero once the second half has begun
+    Clock::time_point deadline;  // when the current half of the request's time limit expires
+    Clock::duration remaining_half_limit;  // the time still to be granted after `deadline`, if any
     bool is_aborted = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
   Clock::time_point next_check_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
-  // Half the limit of the latest request, or zero if there was no request since the last check.
-  Clock::duration latest_half_ MCL_GUARDED_BY(mutex_){};
+  // Half the time limit of the latest request, or zero if there was no request since the last
+  // check.
+  Clock::duration last_request_half_limit_ MCL_GUARDED_BY(mutex_){};
 };
 
 RequestDeadline::RequestDeadline(Connection& connection, std::chrono::milliseconds limit)
-    : watch_(Watch::instance()), connection_(&connection) {
-  watch_.begin(connection, Clock::now(), limit);
+    : watchdog_(WatchdogTask::instance()), connection_(&connection) {
+  watchdog_.begin(connection, Clock::now(), limit);
 }
 
 RequestDeadline::~RequestDeadline() { (void)end(); }
 
 bool RequestDeadline::end() noexcept {
-  const Connection* const ended = std::exchange(connection_, nullptr);
-  return ended == nullptr || watch_.end(ended);
+  const Connection* const finished_connection = std::exchange(connection_, nullptr);
+  return finished_connection == nullptr || watchdog_.end(finished_connection);
 }
 
 }  // namespace memcachedlock::detail

@@ -1,5 +1,8 @@
 // Estimates a server's clock, so that expiry times are never too early even if the server was
 // suspended.
+//
+// A reading is the time that the server reports in one response to `stats`. A record is the value
+// of a lock's item, and has one entry for each holder or waiter.
 #pragma once
 
 #include <atomic>
@@ -19,24 +22,26 @@ namespace memcachedlock::detail {
 /// suspension.
 struct ClockReading {
   std::int64_t time = 0;  ///< seconds; absolute expiry times refer to this clock
-  /// Seconds. Together with `time` and `pid`, it reveals a restart.
+  /// Seconds since memcached started. A change in `pid` or in `time - uptime` reveals a restart.
   std::int64_t uptime = 0;
   std::int64_t pid = 0;
   /// The number of `flush_all` commands since the server started.
   std::uint64_t flushes = 0;
-  std::uint64_t legacy_fencing_epoch = 0;  ///< LegacyEpochItem::fencing_epoch, if it was read too
-  Clock::time_point sent_at{};             ///< before the request was sent
-  Clock::time_point received_at{};         ///< after the response arrived
+  /// The fencing epoch that earlier library versions store on the server, or 0 if it was not read.
+  std::uint64_t legacy_fencing_epoch = 0;
+  Clock::time_point sent_at{};                   ///< before the request was sent
+  Clock::time_point received_at{};               ///< after the response arrived
   std::chrono::system_clock::time_point wall{};  ///< `received_at` on this host's wall clock
 
   /// Returns the id of this run of memcached, which is the same for all clients. The id is the
   /// start time in nanoseconds, with the process id in place of the fractional part, so it
   /// increases with each restart.
   [[nodiscard]] std::uint64_t incarnation() const noexcept;
-  /// Returns a fencing epoch derived from the time of this reading, on the same scale as
-  /// incarnation(). No later reading yields a lower value, even after a restart. In a container
-  /// memcached always has process id 1, so this host's wall clock distinguishes two starts within
-  /// the same second.
+  /// Returns a new fencing epoch (the high-order part of fencing tokens), based on the server's
+  /// time in nanoseconds. A later reading never yields a lower value, even after a restart. The
+  /// server reports only whole seconds, so the fractional part is built from its process id and
+  /// this host's wall clock. The process id alone could not distinguish two starts within one
+  /// second, because it is always 1 in a container.
   [[nodiscard]] std::uint64_t time_based_epoch() const noexcept;
 };
 
@@ -55,50 +60,56 @@ struct Lifetime {
 /// Thread-safe.
 class ServerClock {
  public:
-  /// Whether a periodic reading is due. In addition, each new connection needs a reading before it
-  /// stores anything, because the server may have restarted.
+  /// Whether it is time to read the server's clock again. In addition, each new connection needs a
+  /// reading before it stores anything, because the server may have restarted.
   [[nodiscard]] bool needs_reading(Clock::time_point now) const {
-    return now >= next_reading_.load(std::memory_order_acquire);
+    return now >= next_reading_at_.load(std::memory_order_acquire);
   }
-  /// Adds a reading. Returns true if a reading was due or this is the first of a new incarnation.
+  /// Updates the estimate with a new reading of the server's clock. Returns true if the periodic
+  /// reading was due, or if this is the first reading from this run of memcached.
   bool add(const ClockReading& reading);
 
   /// Returns the expiry for an item that is sent now and must live at least as long as `lease`.
   [[nodiscard]] std::time_t expiry(std::chrono::milliseconds lease) const;
-  /// Returns END for a lease that begins now, or 0 if the time is too late for memcached's absolute
-  /// expiries (from 2038).
+  /// Returns the time, in seconds on the server's clock, at which a lease that begins now expires.
+  /// Returns 0 if the time is too late for memcached's absolute expiries (from 2038).
   [[nodiscard]] std::int64_t end_of(std::chrono::milliseconds lease) const;
-  /// Sets the holder's END and the record's EXPIRY. Returns the expiry to send with the item.
+  /// Stores two expiry times in `record`, one for the holder's lease and one for the whole item.
+  /// Returns the expiry to send with the item.
   std::time_t set_end_and_expiry(Record& record, const Lifetime& lifetime) const;
-  /// Returns the approximate remaining time of a lease with this END, or 0 if it has expired.
+  /// Returns the approximate remaining time of a lease that expires at the server time `end`, or 0
+  /// if it has expired.
   [[nodiscard]] std::chrono::seconds time_left(std::int64_t end) const;
 
-  /// Whether `expiry` has passed, judging by the last reading. Does not contact the server.
+  /// Whether `expiry` has passed, judging by the time that the server last reported and the time
+  /// elapsed since. Does not contact the server.
   [[nodiscard]] bool seems_expired(std::int64_t expiry) const;
 
-  /// Returns the latest time that the server's clock may show now, in seconds.
+  /// Returns an upper bound on the server's current time, in seconds.
   [[nodiscard]] std::int64_t latest_time() const;
 
-  /// Returns the time since 1970 by this host's wall clock. If that is more than 5 s off, returns
-  /// the server's time, which is accurate to a few seconds.
+  /// Returns the time since 1970 by this host's wall clock. If that clock differs from the server's
+  /// by more than 5 s, returns the estimated server time instead, which is accurate to a few
+  /// seconds.
   [[nodiscard]] std::chrono::milliseconds wall_clock_now() const;
 
-  /// The maximum time by which an item outlives its lease, excluding the with_clock_drift() margin.
+  /// The maximum time by which an item outlives its lease because expiry times are estimated and
+  /// rounded up. The margin that with_clock_drift() adds is not included.
   static constexpr std::chrono::seconds max_rounding{15};
 
  private:
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours
 
   ClockReading last_reading_ MCL_GUARDED_BY(atfork_mutex);
-  Clock::time_point sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
-  Offset previous_window_max_ MCL_GUARDED_BY(atfork_mutex){0};
-  Offset current_window_max_ MCL_GUARDED_BY(atfork_mutex){0};
+  Clock::time_point last_reading_sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
+  Offset previous_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
+  Offset current_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
   Clock::time_point window_start_ MCL_GUARDED_BY(atfork_mutex){};
-  // `offset_` is written before `next_reading_`, so a thread that sees a new `next_reading_` also
-  // sees the new offset. Expiries are computed only for connections that have read the clock, so
-  // `offset_` is set by then.
+  // `offset_` is written before `next_reading_at_`, so a thread that sees a new `next_reading_at_`
+  // also sees the new offset. `offset_` is never used uninitialized, because every connection reads
+  // the server's clock before it computes an expiry.
   std::atomic<Offset> offset_{};
-  std::atomic<Clock::time_point> next_reading_{Clock::time_point::min()};
+  std::atomic<Clock::time_point> next_reading_at_{Clock::time_point::min()};
 };
 
 }  // namespace memcachedlock::detail

@@ -11,9 +11,9 @@ using std::chrono::milliseconds;
 using std::chrono::nanoseconds;
 using std::chrono::seconds;
 
-// How far a reading can lag: 1 s for rounding to whole seconds, 1 s because memcached updates its
-// clock once per second, and 0.1 s for a late timer.
-constexpr nanoseconds reading_age = milliseconds(2'100);
+// How far the time that memcached reports can lag behind its true time: 1 s for rounding to whole
+// seconds, 1 s because memcached updates its clock once per second, and 0.1 s for a late timer.
+constexpr nanoseconds max_reading_lag = milliseconds(2'100);
 
 // This host's wall clock can reveal that the server's clock has stalled. We allow for a skew of
 // `max_clock_skew` between the hosts, and ignore our wall clock if it is ahead by
@@ -21,10 +21,11 @@ constexpr nanoseconds reading_age = milliseconds(2'100);
 constexpr nanoseconds max_clock_skew = milliseconds(500);
 constexpr nanoseconds max_wall_correction = seconds(10);
 
-// Every reading taken shortly after a suspension may come from the stalled clock, so the highest
-// offset is kept for both the current and the previous window of `window_length`.
-constexpr seconds until_second_reading{1};
-constexpr seconds between_readings{20};
+// How often the server's clock is read. Shortly after a suspension, every reading may be too low,
+// so the estimate uses the highest clock offset from both the current and the previous period of
+// `window_length`.
+constexpr seconds second_reading_delay{1};
+constexpr seconds reading_interval{20};
 constexpr seconds window_length{60};
 
 // The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
@@ -35,64 +36,70 @@ constexpr std::time_t max_ttl = 2'592'000;  // memcached treats a higher expiry 
 }  // namespace
 
 std::uint64_t ClockReading::incarnation() const noexcept {
-  constexpr std::uint64_t nanoseconds_a_second = 1'000'000'000;
+  constexpr std::uint64_t nanoseconds_per_second = 1'000'000'000;
   return static_cast<std::uint64_t>(std::max<std::int64_t>(time - uptime, 0)) *
-             nanoseconds_a_second +
-         static_cast<std::uint64_t>(pid) % nanoseconds_a_second;
+             nanoseconds_per_second +
+         static_cast<std::uint64_t>(pid) % nanoseconds_per_second;
 }
 
 std::uint64_t ClockReading::time_based_epoch() const noexcept {
-  // A process id has at most 22 bits, so 238 time steps per process id fit into the 10^9
-  // nanoseconds of one second.
-  constexpr std::uint64_t process_ids = 1ULL << 22U;
-  constexpr std::int64_t steps = 238;
+  // The fractional part (below 10^9 ns) encodes both the server's process id and how far this
+  // host's clock is ahead of the reported second. A process id has at most 22 bits, which leaves
+  // 238 values (steps) for that time difference.
+  constexpr std::uint64_t process_id_range = 1ULL << 22U;
+  constexpr std::int64_t lag_step_count = 238;
   constexpr milliseconds longest_lag(2'000);  // how far the server's reported time can lag
   const auto reported_time = std::chrono::system_clock::time_point(seconds(time));
   const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - reported_time),
                               milliseconds(0), longest_lag - milliseconds(1));
-  const auto step = static_cast<std::uint64_t>(lag.count() * steps / longest_lag.count());
+  const auto lag_step =
+      static_cast<std::uint64_t>(lag.count() * lag_step_count / longest_lag.count());
   return ClockReading{.time = time}.incarnation() +
-         static_cast<std::uint64_t>(pid) % process_ids * steps + step;
+         static_cast<std::uint64_t>(pid) % process_id_range * lag_step_count + lag_step;
 }
 
 bool ServerClock::add(const ClockReading& reading) {
   const Offset offset = seconds(reading.time) - reading.sent_at.time_since_epoch();
-  const std::int64_t started = reading.time - reading.uptime;
+  const std::int64_t server_start_time = reading.time - reading.uptime;
   const MutexLock lock(atfork_mutex);
-  if (reading.sent_at <= sent_at_) return false;
-  const bool first = sent_at_ == Clock::time_point::min() ||
-                     started != last_reading_.time - last_reading_.uptime ||
-                     reading.pid != last_reading_.pid;
+  if (reading.sent_at <= last_reading_sent_at_) return false;
+  const bool is_first_since_start =
+      last_reading_sent_at_ == Clock::time_point::min() ||
+      server_start_time != last_reading_.time - last_reading_.uptime ||
+      reading.pid != last_reading_.pid;
   last_reading_ = reading;
-  sent_at_ = reading.sent_at;
-  if (first) {
-    // The first reading may come from a stalled clock. The server took its start time from its own
-    // wall clock, so our wall clock can correct the reading if the two are close.
+  last_reading_sent_at_ = reading.sent_at;
+  if (is_first_since_start) {
+    // The first reading may be too low because the server was just suspended, and there is no
+    // earlier reading to compare it with. memcached's clock starts from its host's wall clock, so
+    // use our own wall clock instead if it is slightly ahead of the reading.
     const auto now = Clock::now().time_since_epoch();
     const Offset wall_offset = std::chrono::system_clock::now().time_since_epoch() - now +
-                               seconds(1) + max_clock_skew - reading_age;
+                               seconds(1) + max_clock_skew - max_reading_lag;
     const bool use_wall_clock = wall_offset > offset && wall_offset < offset + max_wall_correction;
-    previous_window_max_ = use_wall_clock ? wall_offset : offset;
-    current_window_max_ = offset;
+    previous_window_max_offset_ = use_wall_clock ? wall_offset : offset;
+    current_window_max_offset_ = offset;
     window_start_ = reading.sent_at;
   } else if (reading.sent_at < window_start_ + window_length) {
-    current_window_max_ = std::max(current_window_max_, offset);
+    current_window_max_offset_ = std::max(current_window_max_offset_, offset);
   } else {
-    previous_window_max_ = current_window_max_;
-    current_window_max_ = offset;
+    previous_window_max_offset_ = current_window_max_offset_;
+    current_window_max_offset_ = offset;
     window_start_ = reading.sent_at;
   }
-  const bool was_due = first || needs_reading(reading.sent_at);
-  offset_.store(std::max(previous_window_max_, current_window_max_), std::memory_order_relaxed);
+  const bool was_due = is_first_since_start || needs_reading(reading.sent_at);
+  offset_.store(std::max(previous_window_max_offset_, current_window_max_offset_),
+                std::memory_order_relaxed);
   if (!was_due) return false;
-  next_reading_.store(reading.sent_at + (first ? until_second_reading : between_readings),
-                      std::memory_order_release);
+  next_reading_at_.store(
+      reading.sent_at + (is_first_since_start ? second_reading_delay : reading_interval),
+      std::memory_order_release);
   return true;
 }
 
 std::time_t ServerClock::expiry(milliseconds lease) const {
   const nanoseconds now =
-      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + reading_age;
+      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
   const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
   if (time <= last_time) return static_cast<std::time_t>(time);
   // From 2038 on, the expiry must be a TTL, which a suspension of the server can shorten.
@@ -129,7 +136,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 
 bool ServerClock::seems_expired(std::int64_t expiry) const {
   const MutexLock lock(atfork_mutex);
-  if (sent_at_ == Clock::time_point::min()) return false;
+  if (last_reading_sent_at_ == Clock::time_point::min()) return false;
   const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);
   // Compare in seconds, because any program may have written `expiry` and a conversion to
   // nanoseconds could overflow.
@@ -138,14 +145,15 @@ bool ServerClock::seems_expired(std::int64_t expiry) const {
 
 std::int64_t ServerClock::latest_time() const {
   const nanoseconds now =
-      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + reading_age;
+      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
   return std::chrono::ceil<seconds>(now).count();
 }
 
 milliseconds ServerClock::wall_clock_now() const {
   const auto host_time =
       std::chrono::floor<milliseconds>(std::chrono::system_clock::now().time_since_epoch());
-  if (next_reading_.load(std::memory_order_acquire) == Clock::time_point::min()) return host_time;
+  if (next_reading_at_.load(std::memory_order_acquire) == Clock::time_point::min())
+    return host_time;
   constexpr milliseconds max_difference = seconds(5);
   const milliseconds server_time = seconds(latest_time()) - seconds(2);
   return std::chrono::abs(host_time - server_time) <= max_difference ? host_time : server_time;

@@ -1,4 +1,8 @@
-// The results of a read, and the cache generation of the server that they came from.
+// The result of reading a lock's item (Snapshot), and the period between two restarts or flushes of
+// the server in which it was read (CacheGeneration).
+//
+// The server metadata is the item that stores the server list. It gets a new id after each restart
+// or flush. An incarnation is one run of the memcached process.
 #pragma once
 
 #include <cstdint>
@@ -12,9 +16,9 @@
 
 namespace memcachedlock::detail {
 
-/// A CAS id, and where and when it was read. A restarted server counts from 1 again, so the same id
-/// may then belong to another holder's record. An id is therefore valid only on the connection that
-/// read it and on connections that were already open at that time.
+/// A CAS id, and where and when it was read. A restarted server assigns CAS ids from 1 again, so
+/// the same id may then belong to another holder's record. An id is therefore valid only on the
+/// connection that read it and on connections that were already open at that time.
 struct Cas {
   std::uint64_t id = 0;
   std::uint64_t connection = 0;  ///< the serial number of the connection that read `id`
@@ -37,15 +41,17 @@ struct VersionedMetadata {
 
 /// One lock's item and the server metadata, both read in the same request.
 struct Snapshot {
-  /// Its `value` is left empty if `matches_sent_value` is set, unless the command was `cas`.
+  /// The lock's item, if it exists. To save a copy, its `value` is left empty if it equals the
+  /// value that this request sent with `add` (see `matches_sent_value`).
   std::optional<Item> lock;
   std::optional<VersionedMetadata> metadata;
-  std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
+  std::uint64_t incarnation = 0;    ///< identifies the run of memcached that responded
   bool includes_metadata = false;   ///< the request also asked for the server metadata
   bool matches_sent_value = false;  ///< `lock` has the value that this request sent
   /// The request was retried, because the first attempt got no response.
   bool was_resent = false;
-  std::int64_t end = 0;  ///< the END that was filled into the log ops sent
+  /// The expiry time, on the server's clock, of the entry that this request appended or extended.
+  std::int64_t end = 0;
 };
 
 /// Returns the server metadata, or null if there is none or this version cannot parse it.
@@ -56,20 +62,21 @@ inline const ServerMetadata* metadata_in(const Snapshot& snapshot) {
 /// Identifies the period from one restart or flush of a server to the next. A restart changes both
 /// fields, and a flush changes only `metadata_id`.
 struct CacheGeneration {
-  std::uint64_t incarnation = 0;  ///< ClockReading::incarnation()
+  std::uint64_t incarnation = 0;  ///< identifies one run of the memcached process
   std::uint64_t metadata_id = 0;  ///< ServerMetadata::id, or 0 if the server had no metadata yet
 
   static CacheGeneration of(const Snapshot& snapshot) {
     const ServerMetadata* const metadata = metadata_in(snapshot);
     return {snapshot.incarnation, metadata != nullptr ? metadata->id : 0};
   }
-  /// Whether the server metadata in `snapshot` proves that this generation is still current. The
-  /// incarnation is not compared, because memcached can keep its items across a restart (-e).
+  /// Whether `snapshot` has this generation's metadata id, which proves that no restart or flush
+  /// has erased the server's items since. The memcached process may differ, because memcached can
+  /// keep its items across a restart (-e).
   [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
     return metadata_id != 0 && metadata_id == of(snapshot).metadata_id;
   }
-  /// Like is_proven_by(), but if this generation has no metadata id, an unchanged incarnation is
-  /// enough.
+  /// Whether the server seems to have kept its items up to `snapshot`. Compares the metadata id if
+  /// this generation has one, and otherwise checks only that memcached has not restarted.
   [[nodiscard]] bool continues_in(const Snapshot& snapshot) const {
     return is_proven_by(snapshot) || (metadata_id == 0 && incarnation == snapshot.incarnation);
   }

@@ -14,14 +14,15 @@ namespace memcachedlock::detail {
 class PerTypeStorage {
  public:
   PerTypeStorage() = default;
-  ~PerTypeStorage() { delete first_.load(); }
+  ~PerTypeStorage() { delete head_.load(); }
   PerTypeStorage(const PerTypeStorage&) = delete;
   PerTypeStorage& operator=(const PerTypeStorage&) = delete;
 
-  /// Throws std::bad_alloc, but only at the first use of a type.
+  /// Returns the object of type T, and creates it on first use. Only that first call can throw
+  /// std::bad_alloc.
   template <class T>
   T& get() {
-    std::atomic<Node*>* link = &first_;
+    std::atomic<Node*>* link = &head_;
     for (;;) {
       Node* node = link->load(std::memory_order_acquire);
       if (node == nullptr) {
@@ -49,7 +50,7 @@ class PerTypeStorage {
     T value;
   };
 
-  std::atomic<Node*> first_{nullptr};
+  std::atomic<Node*> head_{nullptr};
 };
 
 }  // namespace memcachedlock::detail

@@ -45,16 +45,16 @@ enum class CallerKind {
 /// The half-open period is a trial period in which only fail-open callers still skip the server. It
 /// is due if the server fails again soon after a recovery (see next_half_open_period()), or if a
 /// failure interrupted the previous half-open period. A probe is good unless a failure opened the
-/// breaker again while it ran. Even a probe that fails is therefore good if it fails quickly and
-/// cheaply, because callers lose no time by trying such a server.
+/// breaker again while it ran. A probe that fails quickly does not reopen the breaker unless
+/// retries are expensive, so it counts as good. Callers lose no time by trying such a server.
 class CircuitBreaker {
  public:
   enum class State {
     closed,    ///< All callers send requests to the server.
     silent,    ///< A request timed out. Fail-open and quorum callers skip the server.
     refusing,  ///< A request failed fast, but retries are costly. Fail-open callers skip it.
-    slow,      ///< Slow responses back up a queue or a lock set. Fail-open callers skip it.
-    half_open  ///< Probes are good, but failures were frequent. Fail-open callers still skip it.
+    slow,      ///< Requests pile up behind slow responses. Fail-open callers skip the server.
+    half_open  ///< The server seems to have recovered, but fail-open callers still skip it.
   };
 
   explicit CircuitBreaker(const std::string& server);
@@ -67,7 +67,7 @@ class CircuitBreaker {
   [[nodiscard]] bool is_open() const noexcept { return state(Clock::now()) != State::closed; }
   /// Returns the error that last opened the breaker, or null if it has never opened.
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
-  [[nodiscard]] Clock::time_point next_probe() const noexcept;
+  [[nodiscard]] Clock::time_point next_probe_at() const noexcept;
 
   /// Opens the breaker after a failure. `new_state` is `silent`, `refusing` or `slow`, and `slow`
   /// is ignored unless the breaker is closed. The breaker closes by itself once `auto_close_after`
@@ -79,12 +79,12 @@ class CircuitBreaker {
   /// request counts as a sign of recovery, whatever its result, unless open() has recorded a
   /// failure since it `began`.
   void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
-  void count_response() noexcept { responses_.fetch_add(1, std::memory_order_relaxed); }
-  void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
+  void count_response() noexcept { response_count_.fetch_add(1, std::memory_order_relaxed); }
+  void count_failure() noexcept { failure_count_.fetch_add(1, std::memory_order_relaxed); }
   void close() noexcept { state_.store(State::closed); }
   /// Closes this server's breaker in every client of this process. Call this when the server is
   /// known to have recovered.
-  void close_all() noexcept { ++close_all_calls_->count; }
+  void close_all() noexcept { ++close_all_counter_->count; }
 
  private:
   struct Outage {
@@ -95,7 +95,7 @@ class CircuitBreaker {
     Clock::duration auto_close_after{};
     Clock::duration half_open_period{};
     Clock::time_point half_open_until{};  // unset until a probe first shows a recovery
-    // When the previous outage ended.
+    // When a probe last closed the breaker, which ended the previous outage.
     Clock::time_point previous_ended_at = Clock::time_point::min();
     // How often close_all() had been called at the last failure. A later call closes the breaker.
     unsigned close_all_count_at_last_failure = 0;
@@ -108,13 +108,13 @@ class CircuitBreaker {
                                              Clock::time_point now) const noexcept;
   [[nodiscard]] Clock::duration next_half_open_period(const Outage& outage) const noexcept;
 
-  const std::shared_ptr<CloseAllCounter> close_all_calls_;
+  const std::shared_ptr<CloseAllCounter> close_all_counter_;
   // Atomic, so that checking a closed breaker does not take the mutex.
   mutable std::atomic<State> state_{State::closed};
   mutable ForkGuarded<Outage> outage_;
-  // Both counters cover the time since the last outage ended.
-  std::atomic<unsigned> responses_{0};
-  std::atomic<unsigned> failures_{0};
+  // The numbers of successful and failed requests since a probe last closed the breaker.
+  std::atomic<unsigned> response_count_{0};
+  std::atomic<unsigned> failure_count_{0};
 };
 
 }  // namespace memcachedlock::detail

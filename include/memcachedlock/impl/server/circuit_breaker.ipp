@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 CircuitBreaker::CircuitBreaker(const std::string& server)
-    : close_all_calls_(shared_by_name<CloseAllCounter>(server)) {}
+    : close_all_counter_(shared_by_name<CloseAllCounter>(server)) {}
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
@@ -26,7 +26,7 @@ CircuitBreaker::State CircuitBreaker::state_after_auto_close(const Outage& outag
                                                              Clock::time_point now) const noexcept {
   const bool has_auto_closed =
       now >= std::max(outage.failed_at, outage.probed_at) + outage.auto_close_after;
-  if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_calls_->count.load())
+  if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_counter_->count.load())
     state_.store(State::closed);
   return state_.load();
 }
@@ -44,16 +44,17 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
     outage->began = now;
     outage->probed_at = outage->half_open_until = {};
   } else if (new_state == State::slow) {
-    return;  // the breaker is already open, and `slow` must not weaken its state
+    return;  // the breaker is already open, and `slow` must not replace a more severe state
   }
 
-  // Delay the first probe. A probe can succeed while real commands are rejected (for example, when
-  // memory is full), and would close the breaker too early.
+  // The server is rejecting requests, so delay the first recovery check (probe) by recording that
+  // one has just run. A probe only reads, so it can succeed while writes are still rejected (for
+  // example, when memory is full). An immediate probe would then close the breaker too early.
   if (new_state == State::refusing) outage->probed_at = now;
   outage->cause.swap(failure);
   outage->failed_at = now;
   outage->auto_close_after = auto_close_after;
-  outage->close_all_count_at_last_failure = close_all_calls_->count.load();
+  outage->close_all_count_at_last_failure = close_all_counter_->count.load();
   state_.store(new_state);
 }
 
@@ -63,15 +64,17 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   outage->probed_at = began;
   if (previous_state == State::closed || outage->failed_at > began) return;
 
-  // A failure during the half-open period restarts the period but does not lengthen it.
+  // The server seems to have recovered, so begin the half-open period, in which fail-open callers
+  // still skip it. The length is chosen once per outage, so a further failure restarts the period
+  // with the same length.
   if (outage->half_open_until == Clock::time_point{})
     outage->half_open_period = next_half_open_period(*outage);
   if (previous_state != State::half_open) outage->half_open_until = now + outage->half_open_period;
   if (now < outage->half_open_until) return state_.store(State::half_open);
 
   outage->previous_ended_at = now;
-  responses_.store(0);
-  failures_.store(0);
+  response_count_.store(0);
+  failure_count_.store(0);
   state_.store(State::closed);
 }
 
@@ -80,28 +83,30 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
 /// breaker too early costs callers another timeout and lets calls with and without the lock
 /// overlap. A server that has high latency but does not fail gets no backoff.
 Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) const noexcept {
-  constexpr milliseconds shortest{200};
-  constexpr milliseconds longest{1'500};
+  constexpr milliseconds min_period{200};
+  constexpr milliseconds max_period{1'500};
   // The breaker opened because requests piled up at a slow server. A single probe cannot show
   // whether the server would now keep up with the full load, so wait the maximum.
-  if (state_.load() == State::slow) return longest;
+  if (state_.load() == State::slow) return max_period;
 
-  // Back off only if the last outage was recent and the failure rate is high. A recent outage is
-  // not enough, because a busy client loses a packet every few seconds even on a good network.
-  constexpr std::chrono::seconds relapse_window{3};
-  constexpr unsigned responses_per_failure = 50;
+  // Keep skipping the server only if the last outage was recent and the failure rate is high. A
+  // recent outage alone does not indicate a bad server, because a busy client loses a packet every
+  // few seconds even on a good network.
+  constexpr std::chrono::seconds repeat_outage_window{3};
+  constexpr unsigned min_responses_per_failure = 50;
   const bool fails_often =
-      responses_.load() / std::max(failures_.load(), 1U) < responses_per_failure;
-  const bool is_relapse = outage.began < outage.previous_ended_at + relapse_window && fails_often;
-  if (!is_relapse) return {};
+      response_count_.load() / std::max(failure_count_.load(), 1U) < min_responses_per_failure;
+  const bool is_repeat_outage =
+      outage.began < outage.previous_ended_at + repeat_outage_window && fails_often;
+  if (!is_repeat_outage) return {};
 
-  return std::clamp<Clock::duration>(2 * outage.half_open_period, shortest, longest);
+  return std::clamp<Clock::duration>(2 * outage.half_open_period, min_period, max_period);
 }
 
 /// Returns when to test the server again. In the `refusing` state probes are infrequent, because
 /// each repeats costly work such as a TLS handshake. In the `half_open` state they are frequent, so
 /// that even a short stall of the server is noticed.
-Clock::time_point CircuitBreaker::next_probe() const noexcept {
+Clock::time_point CircuitBreaker::next_probe_at() const noexcept {
   const auto last_probe_at = outage_.lock()->probed_at;
   const State current_state = state_.load();
   if (current_state == State::refusing) return last_probe_at + milliseconds(250);

@@ -21,13 +21,14 @@ class ClockReader {
               SeenIncarnations& incarnations) noexcept
       : prefix_(prefix), tracker_(tracker), incarnations_(incarnations) {}
 
-  /// Returns the estimate of the server's clock, without taking a reading.
+  /// Returns the estimate of the server's clock, without contacting the server.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
-  /// Like clock(), but first takes a reading if one is due or the connection has none yet.
+  /// Returns the estimate of the server's clock. First asks the server for its time if the periodic
+  /// refresh is due or this connection has never done so.
   [[nodiscard]] const ServerClock& refreshed_clock(Connection& connection);
 
-  /// Reads the server's clock. If the periodic reading was due anyway, also checks whether the
-  /// server was flushed.
+  /// Reads the server's clock. When the periodic refresh is due, and after a restart, also checks
+  /// whether the server was flushed.
   ClockReading read(Connection& connection);
   /// Reads the server's clock unless this connection has already done so. Only that response tells
   /// which run of the memcached process (incarnation) the connection has reached, and every

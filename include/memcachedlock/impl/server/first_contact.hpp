@@ -1,5 +1,5 @@
 // Ensures that only one thread per process checks a server that is new, or was restarted or flushed
-// (single flight).
+// (single flight). A call is one thread's execution of those checks.
 #pragma once
 
 #include <chrono>
@@ -25,10 +25,11 @@ class FirstContact {
  public:
   FirstContact(std::string server, const ClientOptions& options);
 
-  /// Calls `contact` and returns true, unless another thread's call is in flight. In that case,
-  /// waits for that call and returns false if it succeeds, or rethrows its error for `key` if it
-  /// found this server unavailable. If that call fails otherwise or takes too long, a waiting
-  /// thread takes over.
+  /// Runs the callback `contact`, which initializes or checks the server, in one thread at a time.
+  /// Returns true if this thread ran it. If another thread is already running its callback, waits
+  /// for the outcome. Returns false if that thread succeeds, and throws its error (naming `key`) if
+  /// it found the server unavailable. If it fails for another reason or takes too long, one of the
+  /// waiting threads runs its own callback.
   bool run(const std::string& key, const std::function<void()>& contact);
 
  private:
@@ -38,14 +39,16 @@ class FirstContact {
     std::optional<SharedFailure> unavailable_error;
   };
 
-  /// Returns the call that this thread must make, or null if another thread's call has succeeded.
+  /// Waits while another thread is checking the server, and returns null if that thread succeeds.
+  /// Otherwise returns a new Call, and this thread must run the checks itself.
   std::shared_ptr<Call> begin_or_await_call(const std::string& key);
   void end_call(const Call& call) noexcept;
 
-  const std::string server_;
-  // Limits the wait for another thread's call, because that call may be blocked indefinitely in the
-  // application's observer callback.
-  const std::chrono::milliseconds max_wait_;
+  const std::string server_name_;
+  // How long a thread waits for another thread to finish checking the server before it runs the
+  // checks itself. A limit is needed because the checks invoke the application's observer callback,
+  // which may block indefinitely.
+  const std::chrono::milliseconds max_wait_for_other_thread_;
   Mutex mutex_;
   std::condition_variable_any call_ended_;
   std::shared_ptr<Call> current_call_ MCL_GUARDED_BY(mutex_);

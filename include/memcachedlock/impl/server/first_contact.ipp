@@ -9,8 +9,8 @@
 namespace memcachedlock::detail {
 
 FirstContact::FirstContact(std::string server, const ClientOptions& options)
-    : server_(std::move(server)),
-      max_wait_(2 * (options.connect_timeout + options.operation_timeout)) {}
+    : server_name_(std::move(server)),
+      max_wait_for_other_thread_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
 bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
   const NoCancellation no_cancellation;
@@ -19,18 +19,18 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
   struct CallGuard {
     FirstContact& owner;
     const Call& own_call;
-    // The application's observer callback may call fork() during the call. The child must then not
-    // touch the mutex that it inherited.
-    unsigned generation = process_generation();
+    // The application's observer callback may call fork() while `contact` runs. The child must then
+    // not touch the mutex that it inherited.
+    unsigned process_generation_at_start = process_generation();
     ~CallGuard() {
-      if (generation == process_generation()) owner.end_call(own_call);
+      if (process_generation_at_start == process_generation()) owner.end_call(own_call);
     }
   } const guard{*this, *call};
   try {
     contact();
     return call->has_succeeded = true;
   } catch (const Unavailable& error) {
-    if (error.server() == server_) call->unavailable_error = SharedFailure::of(error);
+    if (error.server() == server_name_) call->unavailable_error = SharedFailure::of(error);
     throw;
   }
 }
@@ -38,16 +38,18 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
 std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std::string& key) {
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other_call = current_call_) {
-    // A nested call from the same thread must not wait for itself.
+    // If this thread is already checking the server further up its stack, waiting would deadlock,
+    // so let the nested call proceed.
     if (other_call->thread == std::this_thread::get_id()) return std::make_shared<Call>();
-    const auto deadline = Clock::now() + max_wait_;
+    const auto deadline = Clock::now() + max_wait_for_other_thread_;
     while (current_call_ == other_call && Clock::now() < deadline)
       call_ended_.wait_until(mutex_, deadline);
     if (current_call_ == other_call) break;
     if (other_call->has_succeeded) return nullptr;
     if (other_call->unavailable_error) other_call->unavailable_error->raise(key);
   }
-  // If this call takes over from a stalled one, the other threads must now wait for this call.
+  // This thread may be replacing one that took too long. Wake the threads that are waiting for that
+  // one, so that they wait for this thread instead.
   call_ended_.notify_all();
   return current_call_ = std::make_shared<Call>();
 }

@@ -16,8 +16,9 @@ inline std::optional<LegacyEpochItem> parse_legacy_epoch(const std::optional<Ite
   return metadata ? LegacyEpochItem::parse(metadata->value) : std::nullopt;
 }
 
-/// Updates `tracker` with the server's flush count, whether a lock was granted since the last
-/// restart or flush, and the longest lease of clients that run earlier library versions.
+/// Checks whether the server was flushed, and passes its flush count to `tracker`. The same request
+/// also tells `tracker` whether a lock was granted since the last restart or flush, and the longest
+/// lease used by clients of earlier library versions.
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
                   RestartTracker& tracker);
 

@@ -23,7 +23,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   connection.write_and_read(reads, metadata_key, snapshots);
 
   const Snapshot& found = snapshots.front();
-  const auto legacy = parse_legacy_epoch(found.lock);
+  const auto legacy_epoch = parse_legacy_epoch(found.lock);
   const ServerMetadata* const metadata = metadata_in(found);
   const std::optional<Item>& marker = snapshots.back().lock;
   if (metadata != nullptr && marker && granted_marker_matches(marker->value, metadata->id))
@@ -44,9 +44,9 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   // records it in the server metadata first, so a longer lease in the legacy item must come from an
   // earlier version.
   const bool has_longer_legacy_lease =
-      legacy && (metadata == nullptr || legacy->max_lease > metadata->max_lease);
-  tracker.note_flushes(flushes,
-                       has_longer_legacy_lease ? legacy->max_lease : std::chrono::milliseconds(0));
+      legacy_epoch && (metadata == nullptr || legacy_epoch->max_lease > metadata->max_lease);
+  tracker.note_flushes(
+      flushes, has_longer_legacy_lease ? legacy_epoch->max_lease : std::chrono::milliseconds(0));
 }
 
 void wait_for_flush() {

@@ -11,7 +11,8 @@
 
 namespace memcachedlock::detail {
 
-/// Lets queued requests share one failure, and pauses background work for the server. Thread-safe.
+/// When one request times out, makes the requests queued behind it fail immediately with the same
+/// error. Also stores how long background work for the server is paused. Thread-safe.
 class ServerHealth {
  public:
   /// Records an error that took long to occur, such as a timeout, so that requests queued behind
@@ -34,13 +35,13 @@ class ServerHealth {
   void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
   [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
 
-  /// The number of fail-open calls that have run without their lock since a successful acquire on
-  /// this server was last reported.
+  /// Counts the fail-open calls that ran without their lock. The count is reset when a later
+  /// successful acquire on this server is reported.
   std::atomic<std::size_t> unlocked_runs{0};
 
  private:
-  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
-  // When `failure_` was recorded, or zero if there is no current failure.
+  std::shared_ptr<const SharedFailure> shared_failure_ MCL_GUARDED_BY(atfork_mutex);
+  // When `shared_failure_` was recorded, or zero if there is no current failure.
   std::atomic<Clock::time_point> failed_at_{};
   std::atomic<Clock::time_point> paused_until_{};
 };

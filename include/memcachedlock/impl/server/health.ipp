@@ -10,7 +10,7 @@ void ServerHealth::share_failure(const Error& error) {
   if (!FailFastScope::is_active()) return;
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
   const MutexLock lock(atfork_mutex);
-  failure_.swap(failure);
+  shared_failure_.swap(failure);
   failed_at_.store(Clock::now());
 }
 
@@ -21,7 +21,7 @@ void ServerHealth::throw_if_shared_failure(std::string_view key) const {
   std::shared_ptr<const SharedFailure> failure;
   {
     const MutexLock lock(atfork_mutex);
-    failure = failure_;
+    failure = shared_failure_;
   }
   failure->raise(std::string(key));
 }

@@ -17,9 +17,9 @@
 namespace memcachedlock::detail {
 
 /// Records on the server that a lock was granted since its last restart or flush. From then on,
-/// holders whose locks were erased may no longer restore them. Sends a request only if
-/// `admission.needs_marker` is set. Returns false if the server has restarted since `admission` was
-/// decided.
+/// holders whose locks were erased may no longer restore them. `admission` is the RestartTracker's
+/// decision that allowed the lock, and a request is sent only if its `needs_marker` is set. Returns
+/// false if the server has restarted since that decision.
 [[nodiscard]] bool write_granted_marker(Server& server, std::string_view key,
                                         const Admission& admission);
 /// Whether a lock was granted since the server's last restart or flush. `marker` is the result of
@@ -29,24 +29,29 @@ namespace memcachedlock::detail {
 /// same request as locks.
 [[nodiscard]] Key granted_marker_key(const std::string& prefix);
 
-/// Tells note_earlier_lease() whether the caller created the server metadata. Only the creator
-/// knows all leases from before the restart or flush that went into the metadata, so only it may
-/// create the marker. Other clients may only raise the marker's value.
-enum class MarkerWriter { creator, other_client };
+/// Tells note_earlier_lease() whether the caller created the server metadata after the restart or
+/// flush. The marker must cover every earlier lease that the creator stored in the metadata, and
+/// only the creator knows those, so only it may create the marker. Other clients may only increase
+/// the lease in an existing marker.
+enum class MarkerWriterRole { creator, other_client };
 /// Records that a lease of this length, granted before the server metadata `id` was created, may
 /// still be running.
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
-                        std::chrono::milliseconds lease, MarkerWriter role);
+                        std::chrono::milliseconds lease, MarkerWriterRole role);
 /// Returns the longest lease recorded by note_earlier_lease(), or nullopt if the creator of the
 /// metadata wrote no marker.
 [[nodiscard]] std::optional<std::chrono::milliseconds> earlier_lease(Server& server,
                                                                      std::string_view key,
                                                                      std::uint64_t id);
 
-/// Records that the server metadata with the CAS id `cas` was unconfirmed (so the server granted no
-/// locks) at `time`. Keeps an earlier time that is already recorded for that CAS id.
-void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time);
-/// Returns what note_unconfirmed() last recorded on this server.
-[[nodiscard]] std::optional<MarkerValue> last_unconfirmed(Server& server, std::string_view key);
+/// Records that at the server time `time`, the server metadata with the CAS id `cas` was marked as
+/// unconfirmed, so that the server granted no locks. Keeps an earlier time that is already recorded
+/// for that CAS id.
+void write_unconfirmed_marker(Server& server, std::string_view key, std::uint64_t cas,
+                              std::int64_t time);
+/// Returns the metadata's CAS id (`subject`) and the time (`number`) that
+/// write_unconfirmed_marker() last recorded on this server.
+[[nodiscard]] std::optional<MarkerValue> read_unconfirmed_marker(Server& server,
+                                                                 std::string_view key);
 
 }  // namespace memcachedlock::detail

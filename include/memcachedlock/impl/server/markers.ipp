@@ -24,16 +24,16 @@ Snapshot write_and_read_marker(Server& server, Connection::Write write, std::str
   });
 }
 
-/// Updates a marker in a compare-and-swap loop. `change` maps the current value to the new one, or
-/// to nullopt if no write is needed.
-template <class Change>
+/// Updates a marker in a compare-and-swap loop. `compute_new_value` maps the current value to the
+/// new one, or to nullopt if no write is needed.
+template <class ComputeNewValue>
 void update_marker(Server& server, std::string_view key, std::string_view name,
-                   const Change& change) {
+                   const ComputeNewValue& compute_new_value) {
   // Each failed attempt means that another client has written the marker.
   constexpr int max_tries = 16;
   Snapshot found = write_and_read_marker(server, {.key = name}, key);
   for (int tries = 0; tries < max_tries; ++tries) {
-    const std::optional<MarkerValue> next = change(parse_marker(found));
+    const std::optional<MarkerValue> next = compute_new_value(parse_marker(found));
     if (!next) return;
     found =
         write_and_read_marker(server,
@@ -75,12 +75,12 @@ Key granted_marker_key(const std::string& prefix) {
 }
 
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
-                        MarkerWriter role) {
+                        MarkerWriterRole role) {
   const MarkerValue new_value{id, static_cast<std::uint64_t>(lease.count())};
   update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& found) {
-    const bool is_needed = found && found->subject == id ? found->number < new_value.number
-                                                         : role == MarkerWriter::creator;
-    return is_needed ? std::optional(new_value) : std::nullopt;
+    const bool needs_write = found && found->subject == id ? found->number < new_value.number
+                                                           : role == MarkerWriterRole::creator;
+    return needs_write ? std::optional(new_value) : std::nullopt;
   });
 }
 
@@ -91,14 +91,15 @@ std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, 
   return milliseconds(marker->number);
 }
 
-void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
+void write_unconfirmed_marker(Server& server, std::string_view key, std::uint64_t cas,
+                              std::int64_t time) {
   const MarkerValue new_value{cas, static_cast<std::uint64_t>(time)};
   update_marker(server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& found) {
     return found && found->subject == cas ? std::nullopt : std::optional(new_value);
   });
 }
 
-std::optional<MarkerValue> last_unconfirmed(Server& server, std::string_view key) {
+std::optional<MarkerValue> read_unconfirmed_marker(Server& server, std::string_view key) {
   return parse_marker(write_and_read_marker(server, {.key = unconfirmed_marker_name}, key));
 }
 

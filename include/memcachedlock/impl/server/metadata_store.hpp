@@ -19,20 +19,21 @@ namespace memcachedlock::detail {
 /// Reads the server metadata. `key` appears only in errors.
 Snapshot read_metadata(Server& server, std::string_view key,
                        std::chrono::milliseconds limit = Server::no_limit);
-/// Returns the metadata to write, or nullopt to leave it unchanged. `created_at` is an upper bound
-/// on the server's current time.
+/// A callback that returns the metadata to write, or nullopt to leave it unchanged. `created_at` is
+/// an upper bound on the server's current time.
 using MetadataFactory = std::function<std::optional<ServerMetadata>(const ClockReading& reading,
                                                                     std::int64_t created_at)>;
-/// Replaces the server metadata if it still has the CAS id `replaced` or, without `replaced`, adds
-/// it if there is none. Returns the metadata that the server has afterward. The item expires after
-/// `lifetime`, or never if that is unset.
+/// Writes the server metadata that `make_metadata` returns. If `expected_cas` is set, the write
+/// succeeds only if the item still has that CAS id, and otherwise only if the item does not exist.
+/// Returns the metadata that the server has afterward. The item expires after `lifetime`, or never
+/// if that is unset.
 ///
 /// Earlier library versions read a separate item (the legacy epoch item) instead of the metadata,
 /// so this function also raises the fencing epoch and the longest lease in that item. Fencing
 /// tokens therefore increase across versions, and after a restart every client waits for the leases
 /// of all versions.
-Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
-                        const std::optional<Cas>& replaced,
+Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make_metadata,
+                        const std::optional<Cas>& expected_cas,
                         std::optional<std::chrono::seconds> lifetime = {});
 /// Deletes the server metadata. Only for a server without compare-and-swap.
 void remove_metadata(Server& server, std::string_view key);
@@ -42,10 +43,10 @@ void remove_metadata(Server& server, std::string_view key);
 bool is_confirmed(const std::optional<VersionedMetadata>& versioned);
 /// Returns the metadata's id, or 0 if there is no metadata or this version cannot parse it.
 std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned);
-/// Replaces the server metadata if it still has the CAS id `replaced`. Returns the metadata that
-/// the server has afterward. `key` appears only in errors.
+/// Replaces the server metadata if it still has the CAS id `expected_cas`. Returns the metadata
+/// that the server has afterward. `key` appears only in errors.
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
-                          const Cas& replaced);
+                          const Cas& expected_cas);
 /// Applies `change` to the server metadata in a compare-and-swap loop, starting from `versioned`,
 /// until `change` has no further effect. `change` must therefore be idempotent. Does nothing if the
 /// server has no readable metadata. Throws Unavailable or ServerError.
@@ -59,12 +60,13 @@ constexpr std::size_t max_excerpt_size = 120;
 /// Returns the first `max_excerpt_size` bytes of `text`, with invisible characters escaped.
 std::string printable_prefix(std::string_view text);
 /// Throws the ServerError for server metadata that this version cannot parse.
-[[noreturn]] void reject_metadata(const Server& server, std::string_view text, const Key& key);
+[[noreturn]] void raise_unrecognized_metadata(const Server& server, std::string_view text,
+                                              const Key& key);
 /// Throws the ServerError for a server that did not keep an item that was just stored. memcached
 /// allocates memory per slab class, so items of other sizes may still fit.
 [[noreturn]] void raise_out_of_memory(const Server& server, const Key& key);
-/// Like raise_out_of_memory(), but also opens the circuit breaker, because no key can be locked
-/// without the server metadata.
+/// Throws the ServerError for a server that did not keep its metadata item. Also opens the circuit
+/// breaker, because no key can be locked without the server metadata.
 [[noreturn]] void raise_metadata_not_stored(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.
 [[noreturn]] void raise_no_cas(Server& server, const Key& key);

@@ -14,10 +14,11 @@ namespace {
 using std::chrono::milliseconds;
 using Command = Connection::Command;
 
-constexpr std::time_t forever = 0;
+constexpr std::time_t no_expiry = 0;
 
-/// Raises the fencing epoch and the longest lease in the legacy epoch item to those of `metadata`.
-/// Uses compare-and-swap, because clients of earlier library versions write that item too.
+/// Raises the fencing epoch and the longest lease in the legacy epoch item, which earlier library
+/// versions use instead of the server metadata, to the values in `metadata`. Uses compare-and-swap,
+/// because clients of those versions write that item too.
 void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
                          const ServerMetadata& metadata, std::optional<Item> legacy_item) {
   constexpr int max_tries = 16;
@@ -32,7 +33,7 @@ void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
                       .write_and_read({.key = legacy_key,
                                        .command = Command::cas,
                                        .value = next.encode(),
-                                       .expiry = forever,
+                                       .expiry = no_expiry,
                                        .cas = legacy_item->cas})
                       .lock;
   }
@@ -49,8 +50,8 @@ Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit)
   return server.execute(key, read, limit);
 }
 
-Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
-                        const std::optional<Cas>& replaced,
+Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make_metadata,
+                        const std::optional<Cas>& expected_cas,
                         std::optional<std::chrono::seconds> lifetime) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
   const std::string legacy_key = Key::epoch_item(server.options().prefix);
@@ -63,11 +64,11 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     // because new metadata must start from the same value.
     const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
-        {{.key = legacy_key, .command = Command::add, .value = epoch, .expiry = forever},
+        {{.key = legacy_key, .command = Command::add, .value = epoch, .expiry = no_expiry},
          {.key = flushes_key,
           .command = Command::add,
           .value = std::to_string(reading.flushes),
-          .expiry = forever}}};
+          .expiry = no_expiry}}};
     std::array<Snapshot, 2> found;
     connection.write_and_read(requests, {}, found);
     std::optional<Item> legacy_item = found.front().lock;
@@ -78,17 +79,17 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
       connection.remove(flushes_key);
       legacy_item.reset();
     }
-    if (const auto known = parse_legacy_epoch(legacy_item))
-      reading.legacy_fencing_epoch = known->fencing_epoch;
+    if (const auto legacy_epoch = parse_legacy_epoch(legacy_item))
+      reading.legacy_fencing_epoch = legacy_epoch->fencing_epoch;
 
-    const auto metadata = make(reading, server.clock().latest_time());
-    was_written = metadata && (!replaced || connection.is_cas_valid(*replaced));
+    const auto metadata = make_metadata(reading, server.clock().latest_time());
+    was_written = metadata && (!expected_cas || connection.is_cas_valid(*expected_cas));
     Connection::Write request{.key = metadata_key};
     if (was_written) {
-      request.command = replaced ? Command::cas : Command::add;
+      request.command = expected_cas ? Command::cas : Command::add;
       request.value = metadata->encode();
-      request.expiry = lifetime ? server.clock().expiry(*lifetime) : forever;
-      request.cas = replaced.value_or(Cas{});
+      request.expiry = lifetime ? server.clock().expiry(*lifetime) : no_expiry;
+      request.cas = expected_cas.value_or(Cas{});
     }
     Snapshot snapshot = connection.write_and_read(request, metadata_key);
 
@@ -133,10 +134,10 @@ std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned) {
 }
 
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
-                          const Cas& replaced) {
+                          const Cas& expected_cas) {
   return write_metadata(
       server, key, [&](const ClockReading&, std::int64_t) { return std::optional(metadata); },
-      replaced);
+      expected_cas);
 }
 
 void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
@@ -168,7 +169,7 @@ std::string printable_prefix(std::string_view text) {
   return escape_invisible(text.substr(0, max_excerpt_size));
 }
 
-void reject_metadata(const Server& server, std::string_view text, const Key& key) {
+void raise_unrecognized_metadata(const Server& server, std::string_view text, const Key& key) {
   throw ServerError(
       fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "

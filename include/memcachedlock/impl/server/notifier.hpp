@@ -11,7 +11,8 @@
 
 namespace memcachedlock::detail {
 
-/// One client's view of the socket that all clients of the process share for a server.
+/// Notifies waiters by UDP that they have the lock. All clients of a process share one socket per
+/// server, and this class applies one client's options to it.
 class Notifier {
  public:
   Notifier(NotificationSocket& socket, const ClientOptions& options, const std::string& server)
@@ -19,11 +20,13 @@ class Notifier {
 
   [[nodiscard]] NotificationSocket& socket() const noexcept { return socket_; }
   [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_off(); }
-  /// Tells each holder in `record` that it now has the lock, unless it has already acknowledged
-  /// that or has the acquisition id `excluded_id`. `snapshot` is the read that returned the record.
+  /// Tells each holder in `record` that it now has the lock, unless that holder has already
+  /// acknowledged getting the lock or has the acquisition id `excluded_id`. `snapshot` is the read
+  /// that returned the record.
   void notify_holders(const Record& record, const Snapshot& snapshot,
                       std::string_view excluded_id = {}) const;
-  /// Reports to the socket and the observer how a waiter learned that it holds the lock.
+  /// Records how a waiter learned that it holds the lock, for example by UDP notification or by
+  /// reading the record. Updates the socket's statistics and informs the observer.
   void note_grant(GrantKind kind, bool by_datagram = false) const;
 
  private:

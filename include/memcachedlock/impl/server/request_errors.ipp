@@ -23,9 +23,9 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
     // A timeout on the first request may mean that the server speaks another protocol and is
     // waiting for more input. Testing for that takes time, so skip it if other requests are queued
     // behind this one (as a FailFastScope indicates).
-    const bool may_probe =
+    const bool may_test_protocol =
         failure.is_first_request && !has_responded_before && !FailFastScope::is_active();
-    return may_probe ? explain_outage(address_, options_) : std::nullopt;
+    return may_test_protocol ? explain_outage(address_, options_) : std::nullopt;
   }
   if (failure.kind == Kind::bad_response || !has_responded_before)
     return identify_service(address_, options_, options_.operation_timeout);

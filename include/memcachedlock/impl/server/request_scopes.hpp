@@ -7,10 +7,10 @@
 
 namespace memcachedlock::detail {
 
-/// Declares that the requests in this scope have been queued since `time`, whether behind other
-/// threads, for a pool, or within one call for several locks. If another queued request has timed
-/// out since then, they fail immediately with its error, so that timeouts do not add up. Requests
-/// outside any scope never fail this way.
+/// Prevents timeouts from adding up when requests are queued. The scope declares that this thread's
+/// requests have been waiting since `time`, for example behind other threads or behind the earlier
+/// keys of a multi-key call. If another queued request to the same server has timed out since then,
+/// they fail immediately with the same error. Requests outside any scope are not affected.
 class FailFastScope {
  public:
   explicit FailFastScope(Clock::time_point time) noexcept;
@@ -42,7 +42,9 @@ class CallerScope {
 
   /// Returns the CallerKind of this thread's requests, which is `fail_closed` outside any scope.
   [[nodiscard]] static CallerKind current() noexcept;
-  /// Asks the innermost scope to start the background probe of a server whose breaker is open.
+  /// Starts the background requests (probes) that detect when a server with an open circuit breaker
+  /// has recovered. The thread's innermost scope schedules them. Does nothing for a fail-closed
+  /// caller.
   static void ensure_probe(Server& server) noexcept;
 
  private:

@@ -28,15 +28,16 @@ struct Admission {
   bool is_admitted = false;
   std::uint64_t fencing_epoch = 0;        ///< the first part of the fencing token
   CacheGeneration cache_generation = {};  ///< a restart or flush invalidates the decision
-  Clock::time_point retry_at{};           ///< if not admitted, when the wait ends
+  Clock::time_point retry_at{};           ///< when to try again if no lease may be granted yet
   /// This acquire waits only for the restart pause (the 1.5 s in which earlier holders restore
   /// their locks), and not until earlier leases would have expired.
   bool is_restart_pause = false;
   /// The server is known to have been restarted or flushed, rather than being new.
   bool is_after_restart_or_flush = false;
-  /// Whether the caller must call write_granted_marker() if it gets the lock. That marker stops
-  /// earlier holders from restoring their locks after a restart or flush, so this is false during
-  /// the 1.5 s that they have to do so, even for a client that is admitted sooner.
+  /// Whether the caller must record on the server that a lock was granted, by calling
+  /// write_granted_marker() once it has the lock. After that, holders from before a restart or
+  /// flush may no longer restore their locks. They are given 1.5 s to do so, so this stays false
+  /// for that long, even if this client may lock sooner.
   bool needs_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server metadata, if it was read
 };
@@ -49,8 +50,8 @@ struct Admission {
 /// earlier holders restore their locks.
 ///
 /// Both waits count from when any client first reached the server after the restart or flush. The
-/// tracker uses the time at which this process first saw the new server metadata, unless the
-/// metadata's age proves an earlier time. A forked child inherits its parent's knowledge.
+/// tracker takes that to be when this process first saw the new server metadata, or the metadata's
+/// creation time if that is provably earlier. A forked child inherits its parent's knowledge.
 ///
 /// Thread-safe, and sends no requests. The fencing epoch never decreases.
 class RestartTracker {
@@ -64,9 +65,10 @@ class RestartTracker {
   /// round trips to restore it.
   static constexpr std::chrono::milliseconds pause{1'500};
   /// If a client first uses a server at least this long after the server's start and last flush, it
-  /// assumes that no locks were lost recently.
+  /// assumes that no locks were lost recently, and acquires without the initial 1.5 s delay (the
+  /// restart pause).
   static constexpr std::chrono::seconds min_uptime_without_pause{60};
-  /// Must be called with each reading of the server's clock.
+  /// Records the server's time, uptime and flush count. Must be called each time they are read.
   void note_reading(const ClockReading& reading);
   /// Records how many flushes the server has executed, and the longest lease of clients that run
   /// earlier library versions. Since 1.6.25, memcached may keep an item that is read during
@@ -84,9 +86,9 @@ class RestartTracker {
   /// Returns new metadata, without a server list, for a server that has none. Its fencing epoch is
   /// at least 2 above `highest_peer_epoch`, the highest epoch of the other servers, because a
   /// concurrent server list change may use that epoch plus 1. Its longest lease is at least
-  /// `longest`. `reading` must be current, and `created_at` is an upper bound on the server's
-  /// current time.
-  [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest,
+  /// `longest_known_lease`. `reading` must be current, and `created_at` is an upper bound on the
+  /// server's current time.
+  [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest_known_lease,
                                              const ClockReading& reading, std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch) const;
   /// Returns `found` with its id, fencing epoch or longest lease corrected, or nullopt if it needs
@@ -95,8 +97,9 @@ class RestartTracker {
                                                         std::uint64_t cas,
                                                         std::chrono::milliseconds lease,
                                                         std::uint64_t incarnation) const;
-  /// Records the metadata that was read. If the server was restarted or flushed since the last
-  /// call, returns how long the leases of the lost locks may still run.
+  /// Records the server metadata that was just read. If it shows that the server was restarted or
+  /// flushed since the last call, returns how long the holders of the erased locks may still
+  /// believe that they hold them.
   std::optional<std::chrono::milliseconds> observe(const ServerMetadata& found, std::uint64_t cas,
                                                    std::chrono::milliseconds lease,
                                                    std::uint64_t incarnation, Clock::time_point now,
@@ -104,7 +107,7 @@ class RestartTracker {
   /// Whether observe() needs the time of the server's last flush to decide if locks may have been
   /// lost recently. If so, the caller gets that time from Connection::read_last_flush(), after it
   /// has read the metadata.
-  [[nodiscard]] bool needs_last_flush(const ServerMetadata& found) const;
+  [[nodiscard]] bool needs_last_flush_time(const ServerMetadata& found) const;
   /// Whether `found`, requested at `sent_at`, is metadata that this client had already seen
   /// replaced by newer metadata. A restart or flush never brings old metadata back, so two
   /// different servers must be responding at this address.
@@ -113,10 +116,11 @@ class RestartTracker {
   /// means that the server was not restarted or flushed. A different server list in such metadata
   /// can only be the result of a deliberate server list change.
   [[nodiscard]] bool was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const;
-  /// Decides whether an acquire must wait after a restart or flush, assuming that the key's last
-  /// holder may have had the same `lease`. `earlier_lease` is the longest lease that clients report
-  /// having used before the restart or flush (markers.hpp). If it is unset, the tracker assumes
-  /// that they used the longest lease in the metadata.
+  /// Decides whether an acquire must wait after a restart or flush. The key may have had a holder
+  /// whose lock was erased, and that holder's lease is assumed to be as long as `lease`.
+  /// `earlier_lease` can shorten the wait. It is the longest lease that any client reports having
+  /// used before the restart or flush (markers.hpp). If it is unset, the longest lease in the
+  /// server metadata is used instead.
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
                                  Clock::time_point now,
                                  std::optional<std::chrono::milliseconds> earlier_lease = {});
@@ -128,39 +132,41 @@ class RestartTracker {
 
   [[nodiscard]] bool has_seen_metadata() const { return id() != 0; }
   /// The fencing epoch in the server metadata that was seen last.
-  [[nodiscard]] std::uint64_t fencing_epoch() const { return known().fencing_epoch; }
+  [[nodiscard]] std::uint64_t fencing_epoch() const { return copy_observed_state().fencing_epoch; }
   /// The id of the server metadata that was seen last, or 0 if none was seen.
   [[nodiscard]] std::uint64_t id() const;
-  /// The longest lease that was seen or used so far.
-  [[nodiscard]] std::chrono::milliseconds longest_lease() const { return known().max_lease; }
+  /// The longest lease that this client has used or has seen in the server metadata.
+  [[nodiscard]] std::chrono::milliseconds longest_lease() const {
+    return copy_observed_state().max_lease;
+  }
 
  private:
   struct ObservedState {
     [[nodiscard]] bool is_newer_than(const ServerMetadata& metadata, std::uint64_t metadata_cas,
                                      std::uint64_t metadata_incarnation) const;
 
-    std::uint64_t id = 0;             // of the server metadata, or 0 if none was seen yet
-    std::uint64_t fencing_epoch = 0;  // the highest one seen
+    std::uint64_t id = 0;             // the server metadata's id, or 0 if none was seen yet
+    std::uint64_t fencing_epoch = 0;  // the highest fencing epoch seen so far
     std::uint64_t cas = 0;            // the CAS id of the metadata
-    std::uint64_t incarnation = 0;    // ClockReading::incarnation() of the server
+    std::uint64_t incarnation = 0;    // identifies the run of memcached that was seen last
     std::int64_t created_at = 0;      // when the metadata was created, by the server's clock
-    Clock::time_point first_seen{};
-    Clock::time_point generation_start{};            // latest possible time of the restart or flush
-    Clock::time_point previous_last_seen{};          // when the previous metadata was last seen
-    std::chrono::milliseconds max_earlier_lease{0};  // the longest one before the restart or flush
-    std::chrono::milliseconds max_lease{0};          // the longest one seen or used so far
-    bool has_witnessed_restart = false;              // we saw the server in normal use earlier
+    Clock::time_point metadata_first_seen_at{};
+    Clock::time_point generation_start{};  // latest possible time of the restart or flush
+    Clock::time_point previous_metadata_last_seen_at{};  // when the previous metadata was last seen
+    std::chrono::milliseconds max_earlier_lease{0};  // longest lease before the restart or flush
+    std::chrono::milliseconds max_lease{0};          // longest lease seen or used so far
+    bool has_witnessed_restart = false;              // we used the server before it restarted
     bool may_have_lost_locks = false;                // holders may try to restore erased locks
     bool has_granted = false;  // a lock was granted since the restart or flush
     // An upper bound on the leases that were granted before the last restart or flush. Set when the
     // first acquire has finished waiting for those leases.
     std::optional<std::chrono::milliseconds> max_erased_lease;
     std::uint64_t flushes = 0;                    // how many flushes the server has carried out
-    std::array<std::uint64_t, 8> previous_ids{};  // ring buffer of the most recent earlier ids
-    std::size_t previous_id_count = 0;            // how many ids came before this one
+    std::array<std::uint64_t, 8> previous_ids{};  // ring buffer of earlier metadata ids
+    std::size_t previous_id_count = 0;            // how many earlier metadata ids were seen
   };
 
-  ObservedState known() const;
+  ObservedState copy_observed_state() const;
   void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(atfork_mutex);
   void estimate_generation_start() MCL_REQUIRES(atfork_mutex);
   [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
@@ -168,10 +174,10 @@ class RestartTracker {
 
   const std::chrono::milliseconds restart_window_;
   // When the server last returned the metadata with the current id.
-  Clock::time_point last_seen_ MCL_GUARDED_BY(atfork_mutex){};
-  // The id of the last metadata under which a lock is known to have been granted.
+  Clock::time_point metadata_last_seen_at_ MCL_GUARDED_BY(atfork_mutex){};
+  // The id that the server metadata had when this client last learned that a lock was granted.
   std::uint64_t last_granted_metadata_id_ MCL_GUARDED_BY(atfork_mutex) = 0;
-  ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);  // the latest reading
+  ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);  // the server's last reported time and uptime
   ObservedState known_ MCL_GUARDED_BY(atfork_mutex);
 };
 

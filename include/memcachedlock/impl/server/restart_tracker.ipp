@@ -71,7 +71,7 @@ bool RestartTracker::ObservedState::is_newer_than(const ServerMetadata& metadata
           metadata_incarnation == incarnation && metadata_cas < cas);
 }
 
-RestartTracker::ObservedState RestartTracker::known() const {
+RestartTracker::ObservedState RestartTracker::copy_observed_state() const {
   const MutexLock lock(atfork_mutex);
   return known_;
 }
@@ -94,7 +94,7 @@ void RestartTracker::note_reading(const ClockReading& reading) {
 
 void RestartTracker::note_metadata_seen(const ServerMetadata& metadata) {
   const MutexLock lock(atfork_mutex);
-  if (metadata.id == known_.id) last_seen_ = Clock::now();
+  if (metadata.id == known_.id) metadata_last_seen_at_ = Clock::now();
 }
 
 void RestartTracker::note_grant(std::uint64_t id) {
@@ -107,7 +107,7 @@ bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t ca
                                 milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(atfork_mutex);
   const ObservedState& current = known_;
-  if (metadata.id == current.id) last_seen_ = Clock::now();
+  if (metadata.id == current.id) metadata_last_seen_at_ = Clock::now();
 
   // Also check that memcached has not restarted, because its items can survive a restart (option
   // -e).
@@ -117,10 +117,10 @@ bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t ca
   return is_unchanged && records_longest_lease && !predates_last_flush(metadata, current.flushes);
 }
 
-ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockReading& reading,
-                                             std::int64_t created_at,
+ServerMetadata RestartTracker::make_metadata(milliseconds longest_known_lease,
+                                             const ClockReading& reading, std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch) const {
-  const ObservedState observed = known();
+  const ObservedState observed = copy_observed_state();
   ServerMetadata metadata;
   metadata.id = make_metadata_id(reading.flushes);
 
@@ -133,7 +133,7 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockRe
       std::max({base_epoch, observed.fencing_epoch + 1, highest_peer_epoch + 2});
   metadata.fencing_epoch = std::min(metadata.fencing_epoch, ServerMetadata::max_fencing_epoch);
 
-  metadata.max_lease = std::max(observed.max_lease, longest);
+  metadata.max_lease = std::max(observed.max_lease, longest_known_lease);
   metadata.created_at = created_at;
   return metadata;
 }
@@ -141,7 +141,7 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockRe
 std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& found,
                                                         std::uint64_t cas, milliseconds lease,
                                                         std::uint64_t incarnation) const {
-  const ObservedState observed = known();
+  const ObservedState observed = copy_observed_state();
   ServerMetadata next = found;
   next.max_lease = std::max({observed.max_lease, lease, found.max_lease});
 
@@ -152,10 +152,11 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
     return next;
   }
 
-  // Raise a fencing epoch that is too low, because tokens would otherwise decrease. This happens if
-  // the server's clock was set back before a restart, or if the metadata is older than what this
-  // client has seen. Metadata with another id needs an epoch above the known one, because the CAS
-  // ids in its tokens may have started over (PROTOCOL.md, "Rules of fencing tokens").
+  // Raise a fencing epoch (the high-order part of fencing tokens) that is too low, because tokens
+  // would otherwise decrease. This happens if the server's clock was set back before a restart, or
+  // if the metadata is older than what this client has seen. Metadata with another id needs an
+  // epoch above the known one, because the CAS ids in its tokens may have started over
+  // (PROTOCOL.md, "Rules of fencing tokens").
   if (observed.is_newer_than(found, cas, incarnation)) {
     next.fencing_epoch = observed.fencing_epoch + (found.id != observed.id ? 1 : 0);
     return next;
@@ -165,7 +166,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
   return std::nullopt;
 }
 
-bool RestartTracker::needs_last_flush(const ServerMetadata& found) const {
+bool RestartTracker::needs_last_flush_time(const ServerMetadata& found) const {
   const MutexLock lock(atfork_mutex);
   return known_.id == 0 && last_granted_metadata_id_ != found.id &&
          reading_.uptime >= min_uptime_without_pause.count();
@@ -206,10 +207,11 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
 
 void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
   if (known_.id != 0) {
-    // Remember that this client has witnessed a restart or flush of a server in normal use. It does
-    // not count if the client saw the previous metadata only during the restart pause (its first
-    // 1.5 s), so such a client is still treated as new.
-    if (last_seen_ >= end_of_pause(restart_window_)) known_.has_witnessed_restart = true;
+    // Remember that this client used the server before this restart or flush, which makes it wait
+    // for a full lease under RestartGuard::known. A client that saw the previous metadata only
+    // during its first 1.5 s (the restart pause) is still treated as new.
+    if (metadata_last_seen_at_ >= end_of_pause(restart_window_))
+      known_.has_witnessed_restart = true;
     known_.previous_ids.at(known_.previous_id_count++ % known_.previous_ids.size()) =
         known_.id;  // for has_reappeared()
   }
@@ -218,8 +220,8 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
 
   // The restart or flush may have happened earlier, but assume that it happened now. A wait that
   // starts too early could end while an erased lease is still running.
-  known_.generation_start = known_.first_seen = now;
-  known_.previous_last_seen = std::exchange(last_seen_, now);
+  known_.generation_start = known_.metadata_first_seen_at = now;
+  known_.previous_metadata_last_seen_at = std::exchange(metadata_last_seen_at_, now);
 
   known_.has_granted = last_granted_metadata_id_ == id;
   known_.max_erased_lease.reset();
@@ -235,11 +237,12 @@ void RestartTracker::estimate_generation_start() {
 
   // Cap the age, because a larger one could overflow the clock's nanoseconds.
   constexpr std::chrono::seconds max_age = std::chrono::hours(24 * 365);
-  constexpr std::chrono::seconds rounding{2};
+  constexpr std::chrono::seconds rounding_margin{2};
   const Clock::time_point created_at =
       reading_.received_at -
       std::min(std::chrono::seconds(reading_.time - known_.created_at), max_age);
-  if (!known_.has_witnessed_restart || created_at - rounding > known_.previous_last_seen)
+  if (!known_.has_witnessed_restart ||
+      created_at - rounding_margin > known_.previous_metadata_last_seen_at)
     known_.generation_start = std::min(known_.generation_start, created_at);
 }
 
@@ -274,17 +277,19 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     admission.retry_at = end_of_pause(restart_window_);
   } else {
     // An acquire waits for the length of its own lease, but no longer than the longest lease that
-    // can have existed before the restart or flush. That limit is fixed when the first acquire is
-    // admitted, because a longer lease that appears afterward cannot be an erased one.
-    std::optional<milliseconds>& longest = known_.max_erased_lease;
-    if (longest && earlier_lease)
-      longest = std::min(*longest, std::max(known_.max_earlier_lease, *earlier_lease));
+    // the restart or flush can have erased. That limit is frozen once the first acquire has
+    // finished waiting, because a longer lease that appears afterward belongs to a new lock.
+    std::optional<milliseconds>& max_erased_lease = known_.max_erased_lease;
+    if (max_erased_lease && earlier_lease)
+      max_erased_lease =
+          std::min(*max_erased_lease, std::max(known_.max_earlier_lease, *earlier_lease));
 
-    // The last holder of the key may have had the same lease, and may be suspended.
-    const milliseconds guarded = std::min(lease, longest.value_or(lease));
+    // The key's holder from before the restart may have had the same lease. If it is suspended, it
+    // cannot restore its lock, so wait until that lease has expired.
+    const milliseconds guarded = std::min(lease, max_erased_lease.value_or(lease));
     admission.retry_at =
         known_.generation_start + with_clock_drift(std::max(restart_window_, guarded));
-    if (!longest && now >= admission.retry_at) longest = known_.max_lease;
+    if (!max_erased_lease && now >= admission.retry_at) max_erased_lease = known_.max_lease;
   }
   admission.is_admitted = now >= admission.retry_at;
   return admission;
@@ -298,7 +303,7 @@ std::uint64_t RestartTracker::id() const {
 bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
   const ObservedState& current = known_;
-  return found.id != current.id && sent_at > current.first_seen &&
+  return found.id != current.id && sent_at > current.metadata_first_seen_at &&
          std::find(current.previous_ids.begin(), current.previous_ids.end(), found.id) !=
              current.previous_ids.end();
 }

@@ -9,20 +9,24 @@
 
 namespace memcachedlock::detail {
 
-/// Thread-safe. If two responses are recorded concurrently, one of them may be lost.
+/// Keeps the durations of recent requests to one server. Thread-safe. If two responses are recorded
+/// concurrently, one of them may be lost.
 class RoundTripTimes {
  public:
   /// Returns the duration of the last successful request.
-  [[nodiscard]] Clock::duration last() const noexcept { return last_.load(relaxed); }
+  [[nodiscard]] Clock::duration last() const noexcept { return last_duration_.load(relaxed); }
   /// Returns the latency of the application's requests, with short stalls filtered out. The value
   /// falls immediately but rises only slowly.
-  [[nodiscard]] Clock::duration smoothed() const noexcept { return smoothed_.load(relaxed); }
+  [[nodiscard]] Clock::duration smoothed() const noexcept {
+    return smoothed_duration_.load(relaxed);
+  }
   /// Returns the shorter duration of the last two requests. This filters out a single request that
   /// was slow because it also had to connect or read the server's clock.
   [[nodiscard]] Clock::duration typical() const noexcept {
-    return std::min(last(), before_last_.load(relaxed));
+    return std::min(last(), previous_duration_.load(relaxed));
   }
-  /// When a foreground thread last received a response.
+  /// When an application thread, or a thread that acquires for an event loop, last received a
+  /// response.
   [[nodiscard]] const std::atomic<Clock::time_point>& last_response_at() const noexcept {
     return last_response_at_;
   }
@@ -30,25 +34,25 @@ class RoundTripTimes {
   /// Records that a request sent at `began` has just completed. See Server::is_foreground_thread().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
-    before_last_.store(last(), relaxed);
-    last_.store(now - began, relaxed);
+    previous_duration_.store(last(), relaxed);
+    last_duration_.store(now - began, relaxed);
     if (!is_foreground_thread) return;
 
     // Cap the increase, so that one slow response after an idle period cannot dominate the
     // estimate.
-    constexpr std::chrono::milliseconds largest_rise{3};
-    const auto since_last = now - last_response_at_.exchange(now, relaxed);
-    const auto rise = std::min<Clock::duration>(since_last / 10, largest_rise);
-    smoothed_.store(std::min(now - began, smoothed() + rise), relaxed);
+    constexpr std::chrono::milliseconds max_increase{3};
+    const auto since_last_response = now - last_response_at_.exchange(now, relaxed);
+    const auto allowed_increase = std::min<Clock::duration>(since_last_response / 10, max_increase);
+    smoothed_duration_.store(std::min(now - began, smoothed() + allowed_increase), relaxed);
   }
 
  private:
   static constexpr auto relaxed = std::memory_order_relaxed;
 
   std::atomic<Clock::time_point> last_response_at_{};
-  std::atomic<Clock::duration> last_{};
-  std::atomic<Clock::duration> before_last_{};
-  std::atomic<Clock::duration> smoothed_{};
+  std::atomic<Clock::duration> last_duration_{};
+  std::atomic<Clock::duration> previous_duration_{};
+  std::atomic<Clock::duration> smoothed_duration_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -78,8 +78,8 @@ class SeenIncarnations {
   }
   /// Applies the change by copy-on-write, because memory must not be allocated or freed under
   /// `atfork_mutex`.
-  template <class Change>
-  void update(const Change& apply) {
+  template <class HistoryMutator>
+  void update(const HistoryMutator& apply) {
     for (;;) {
       const auto before = current_history();
       History copy = before ? *before : History();
