@@ -1,4 +1,5 @@
-// Decides what an acquire writes next, after it has read the record and does not hold the lock.
+// Decides what an acquire writes next when it does not hold the lock yet. The decision is based on
+// the lock's record, the memcached item that has one entry for each holder and waiter.
 #pragma once
 
 #include <cstddef>
@@ -20,11 +21,11 @@ struct AcquireState {
   /// False if our last append left the record unchanged, which means that the item is full.
   bool append_can_succeed = true;
   bool may_queue = false;  ///< the acquire may wait in the queue
-  bool may_be_granted_before_timeout =
-      false;                     ///< the lock could be granted before the wait times out
+  /// Our turn in the queue could come before the wait times out.
+  bool may_be_granted_before_timeout = false;
   bool is_newly_queued = false;  ///< this read is the first that shows us in the queue
-  /// Our entry or the whole item must be written again, because it would expire during the wait or
-  /// the log has grown too long.
+  /// We are waiting and must write to the lock's item, either because our queue entry or the item
+  /// would otherwise expire, or because the item's log needs compaction.
   bool needs_refresh = false;
 };
 
@@ -42,9 +43,9 @@ constexpr Action next_action(const AcquireState& state) {
   if (state.is_free) return Action::replace_empty_record;
   if (!state.append_can_succeed) return Action::nothing;
   if (state.may_share) return Action::enqueue;
-  const bool joins_queue = state.may_queue && state.may_be_granted_before_timeout &&
-                           !state.is_full && !state.is_held_here;
-  return joins_queue ? Action::enqueue : Action::nothing;
+  const bool should_join_queue = state.may_queue && state.may_be_granted_before_timeout &&
+                                 !state.is_full && !state.is_held_here;
+  return should_join_queue ? Action::enqueue : Action::nothing;
 }
 
 }  // namespace memcachedlock::detail

@@ -28,8 +28,9 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires a lock at one server. It never leaks an entry: between calls, each entry that it has
-/// written to memcached is either its current place in the queue or is being removed.
+/// Acquires a lock at one server. It never leaves a stale holder or waiter behind in memcached:
+/// between calls, each entry that it has written is either its current place in the queue or is
+/// being removed.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
 class Contender {
@@ -51,28 +52,29 @@ class Contender {
   struct CompactionDelay {
     Clock::time_point until;
   };
-  /// The server list is changing. The lock is now held at this server, but must be acquired at
-  /// `other` too.
+  /// The server list is changing. The lock is now held at this server, but the old and the new list
+  /// assign the key to different servers, so it must be acquired at `other` too.
   struct NeedsSecondServer {
     Granted first;
     Server* other = nullptr;
-    std::uint64_t floor = 0;  ///< the minimum fencing epoch during the server list change
-    bool is_first_server_obsolete =
-        false;  ///< the new list is in effect, so only `other` is needed
+    /// The minimum fencing epoch at `other`, which keeps the key's fencing tokens increasing.
+    std::uint64_t floor = 0;
+    /// Whether the new list is already in effect, so that only the lock at `other` is needed.
+    bool is_first_server_obsolete = false;
   };
   /// The key must be locked at the server `where` first. If `where` is null, the caller must look
   /// up the key's server again in the client's current server list.
   struct NeedsOtherServerFirst {
     Server* where = nullptr;
   };
-  /// The key had to be locked at two servers, but both names refer to the same memcached instance,
-  /// so the owner already holds the key here.
+  /// During a server list change, the key's old and new server turned out to be two names for the
+  /// same memcached instance. The lock is already held there, so there is nothing more to acquire.
   struct SameServer {};
   using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay,
                                NeedsSecondServer, NeedsOtherServerFirst, SameServer>;
 
-  /// `wake` is called when a grant notification arrives. It may run on any thread and must not
-  /// block.
+  /// `wake` is called when this waiter is notified that it has got the lock. The callback may run
+  /// on any thread and must not block.
   Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode);
   /// Leaves the queue.
   ~Contender();
@@ -83,12 +85,13 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
-  /// Shortens the expiry time of each waiter that was granted the lock but has not acknowledged it,
-  /// as of our last read. An acquire calls this when it gives up. Such a waiter may have crashed,
-  /// and clients with short wait timeouts would never observe it long enough to remove it.
+  /// Called when the acquire gives up. If our last read showed a client that was granted the lock
+  /// but has not acknowledged it, makes that client's entry expire soon. That client may have
+  /// crashed, and without this, callers with short wait timeouts would always give up before they
+  /// were allowed to remove its entry.
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] HomeServers& home_servers() noexcept { return home_servers_; }
-  void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
+  void skip_restart_guard() noexcept { restart_guard_ = RestartGuard::off; }
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
   /// The conditions under which an attempt may join the lock's queue in memcached.
@@ -99,98 +102,112 @@ class Contender {
     /// that thread will wake the waiter.
     bool in_local_queue = false;
   };
-  /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none
-  /// after a grant notification. Throws Unavailable, ServerError, SlotsDiffer, WouldDeadlock.
-  Attempt try_acquire(QueueJoinPolicy queueing);
+  /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none if
+  /// a notification has told us that we got the lock. Throws Unavailable, ServerError, SlotsDiffer,
+  /// WouldDeadlock.
+  Attempt try_acquire(QueueJoinPolicy queue_join_policy);
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
-  /// Sends the first requests for several locks at one server, in as few round trips as possible.
-  /// Each contender's next try_acquire() processes its response or throws its error. Returns false
-  /// if any request failed.
+  /// Starts to acquire several locks at one server, in as few round trips as possible. Each
+  /// contender stores the response to its own request, which its next try_acquire() processes. If
+  /// the request failed, that call throws the error. Returns false if any request failed.
   static bool prefetch(Server& server, std::span<Contender* const> contenders) noexcept;
-  [[nodiscard]] bool has_prefetched_response() const noexcept { return prefetched_.has_value(); }
-  /// Whether prefetch() failed for this contender. If so, the caller should send the server no
-  /// other request before try_acquire() has thrown the error.
-  [[nodiscard]] bool has_failed() const noexcept { return prefetched_ && prefetched_->error; }
+  [[nodiscard]] bool has_prefetched_response() const noexcept {
+    return prefetch_result_.has_value();
+  }
+  /// Whether the request that prefetch() sent for this contender failed. If so, the caller should
+  /// go straight to try_acquire(), which throws the error, instead of sending more requests to the
+  /// failing server.
+  [[nodiscard]] bool has_failed() const noexcept {
+    return prefetch_result_ && prefetch_result_->error;
+  }
   /// Releases the locks that prefetch() has acquired for these contenders.
   static void release_prefetched(Server& server, std::span<Contender* const> contenders) noexcept;
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
   /// Whether the acquire has an entry in the queue.
   [[nodiscard]] bool is_queued() const noexcept { return is_in_record_; }
-  /// Whether a grant notification has arrived. The next try_acquire() processes it.
-  [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
-  /// Detaches the entry in the queue, so that another thread can adopt it.
+  /// Whether we have been notified that we got the lock. The next try_acquire() processes the
+  /// notification.
+  [[nodiscard]] bool is_notified() const { return queue_wait_.has_grant(); }
+  /// Gives up ownership of our queue entry without removing it from memcached, so that another
+  /// thread of this process can take over our position in the queue with adopt_queue_entry().
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(std::string acquisition_id);
 
  private:
   /// What the last read of the record showed about the holders and the queue.
-  enum class LastRead {
-    none,       ///< there was no read yet
-    contended,  ///< another client holds the lock
-    held_here,  ///< a thread of this process holds it
-    full        ///< the queue accepts no more waiters
+  enum class LastReadResult {
+    none,                  ///< there was no read yet
+    contended,             ///< another client holds the lock
+    held_by_local_thread,  ///< a thread of this process holds it
+    full                   ///< the queue accepts no more waiters
   };
   enum class GrantConfirmation { done, pending };
-  struct Prefetched {
+  struct PrefetchResult {
     Response response = {};
     std::exception_ptr error = {};
   };
 
-  [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
-  /// Sends the request with which an attempt begins.
-  Response first_request();
-  /// Whether an attempt may begin by writing an entry. It may not if we already have an entry, or
-  /// if the last read showed a full queue or a holder in this process.
+  [[nodiscard]] bool may_queue() const noexcept { return queue_join_policy_.until != do_not_queue; }
+  /// Sends the first request of a try_acquire() call, which adds our entry or only reads the
+  /// record.
+  Response send_first_request();
+  /// Whether the first request of try_acquire() may add an entry for us. It must only read the
+  /// record if we already have an entry, if the queue was full at the last read, or if a thread of
+  /// this process held the lock then.
   [[nodiscard]] bool may_write_new_entry() const noexcept;
-  std::optional<CompactionDelay> pause_before_first_request();
-  /// Processes a response, and sends further requests until the attempt has a result.
-  Attempt handle_result(Response response);
+  std::optional<CompactionDelay> take_compaction_pause();
+  /// Processes a response, and sends further requests until the result of try_acquire() is known.
+  Attempt process_response(Response response);
   /// Parses the record in `response` and updates the key's statistics. Throws ServerError if the
   /// item is not a lock record.
-  [[nodiscard]] Record read(Response& response);
-  void recover_from(const std::exception& error);
-  /// Switches to a new acquisition id. This is required whenever a read does not show our entry,
-  /// because the entry may have been added and removed unnoticed, and a late grant notification for
-  /// it must not apply to the next entry.
+  [[nodiscard]] Record parse_response(Response& response);
+  void clean_up_after_error(const std::exception& error);
+  /// Switches to a new acquisition id, which is required whenever a read does not show our entry.
+  /// That entry may have been granted the lock and then removed between two of our reads. If we
+  /// reused its id, a delayed notification of that grant would make us believe that we hold the
+  /// lock.
   void new_acquisition_id();
 
-  void record_held_state(const Record& found);
+  void note_that_we_hold_lock(const Record& found);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& found, const Snapshot& snapshot);
-  /// Rewrites the record with our entry confirmed and its lease restarted.
+  /// Rewrites the record with a `cas` that acknowledges that we got the lock and restarts our
+  /// lease.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
   /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
   /// list change, the result may name another server at which to lock the key.
-  Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
-                      std::chrono::milliseconds lease, GrantConfirmation confirmation);
+  Attempt validate_and_complete_grant(const Snapshot& snapshot, Record found,
+                                      Clock::time_point started, std::chrono::milliseconds lease,
+                                      GrantConfirmation confirmation);
 
-  /// Describes a record in which we don't hold the lock, for next_action().
-  [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
+  /// Summarizes a record in which we do not hold the lock, so that next_action() can choose our
+  /// next write.
+  [[nodiscard]] AcquireState summarize_record(const Record& found, const Response& response);
   void record_queued_state(const Record& found, const Response& response,
                            const AcquireState& state);
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
-  void check_modes(const Record& found);
-  [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
+  void throw_if_modes_conflict(const Record& found);
+  [[nodiscard]] bool can_join_current_holders(const Record& found) const;
   /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
   /// it must refresh its entry.
   void fill_in_queue_state(const Record& found, AcquireState& state);
   Response perform_action(Action action, const Record& found, Cas cas);
   Response leave_queue();
   Contended report_contention(Record found, const AcquireState& state, const Response& response);
-  /// Acts on a notification that the lock was granted.
-  Attempt accept(const GrantNotice& grant);
+  /// Completes the acquire after a notification that we were granted the lock.
+  Attempt accept_grant_notice(const GrantNotice& grant);
   /// Whether a waiter that was notified of its grant must acknowledge the grant in memcached before
   /// it may use the lock.
-  [[nodiscard]] bool must_confirm_first() const;
+  [[nodiscard]] bool must_acknowledge_before_use() const;
 
   /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
   /// recently that no lock may be granted yet. May replace `response` with a newer one.
-  std::optional<BlockedByGuard> detect_restart_block(Response& response);
+  std::optional<BlockedByGuard> detect_block_after_restart(Response& response);
   /// Whether the server may have been restarted or flushed since this acquire last checked that
   /// locks may be granted, judging by the server metadata in `snapshot`.
   [[nodiscard]] bool needs_restart_guard_check(const Snapshot& snapshot) const;
@@ -204,10 +221,11 @@ class Contender {
   Attempt check_if_other_server_needed(Granted&& granted, const Admission& admission,
                                        const Placement& placement);
 
-  /// These two functions complete an acquire by a named owner (an owner that several processes
-  /// share). They agree on the owner's fencing token and remove its reservations. Each call sends
-  /// at most one request, and returns its response, or nothing if no request is needed.
-  std::optional<Response> join_named_owner(const Record& found, const Snapshot& snapshot);
+  /// These two functions complete an acquire when several processes share one owner name. They
+  /// store a fencing token that all these processes use, and remove any entries that only reserved
+  /// the lock for this owner. Each call returns the response to the one request that it sent, or
+  /// nothing if no request was needed.
+  std::optional<Response> finish_named_owner_acquire(const Record& found, const Snapshot& snapshot);
   std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
   static void prefetch_in_one_request(Server& server, std::span<Contender* const> contenders);
@@ -225,40 +243,42 @@ class Contender {
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
 
   EntryWriter writer_;
-  HomeServers home_servers_;  // matters only during a server list change
-  QueueWait wait_;            // receives the grant notification
-  ExpiredEntries expired_;    // the expired entries ahead of ours
-  Cohort cohort_;             // counts hand-overs between threads of this process
+  HomeServers home_servers_;        // matters only during a server list change
+  QueueWait queue_wait_;            // receives the grant notification
+  ExpiredEntries expired_entries_;  // the expired entries ahead of ours
+  Cohort cohort_;                   // counts hand-overs between threads of this process
 
   // State of the current entry, which forget() resets.
-  std::optional<Prefetched> prefetched_;  // the unprocessed result of prefetch()
+  std::optional<PrefetchResult> prefetch_result_;  // the unprocessed result of prefetch()
   // The record as last read, if other clients held the lock.
-  std::optional<std::pair<Record, Cas>> contended_record_;
+  std::optional<std::pair<Record, Cas>> last_contended_record_;
   bool is_in_record_ = false;  // our entry was in the record when it was last read
 
   // State of the whole acquire, which persists when the entry is replaced.
   // Whether a request failed and may still be in flight. If it arrived after we were granted the
   // lock, it could shorten our entry's expiry time.
-  bool has_unacked_request_ = false;
-  // Whether the previous response showed a write of ours that makes waiters go by the stored expiry
-  // time instead of their own clocks. After a write without a response, write_if_lease_not_valid()
-  // needs two consecutive responses that show this.
-  bool has_shown_unbounded_write_ = false;
-  LastRead last_read_ = LastRead::none;
-  std::uint64_t enqueued_at_cas_id_ =
-      0;  // the CAS id of the record to which we last appended our entry
-  QueueJoinPolicy queueing_;
-  RestartGuard guard_;
+  bool has_unanswered_request_ = false;
+  // Whether the previous response showed that we have cleared our entry's `has_bounded_flag`, which
+  // tells waiters to wait for the stored expiry time instead of timing our lease themselves. If one
+  // of our writes got no response, we rely on the lease only after two consecutive responses have
+  // shown this.
+  bool was_bounded_flag_seen_cleared_ = false;
+  LastReadResult last_read_result_ = LastReadResult::none;
+  // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
+  // append failed because the item is full.
+  std::uint64_t cas_id_before_enqueue_ = 0;
+  QueueJoinPolicy queue_join_policy_;
+  RestartGuard restart_guard_;
   bool may_pause_for_compaction_;  // the acquire may still pause once to let others compact the log
 };
 
-/// Removes a queue entry that no other thread will adopt. If that fails, the entry is removed in
-/// the background.
+/// Removes a waiter's entry from the lock's queue in memcached, when the waiter has given up and no
+/// other thread takes over its position. If the request fails, a background thread retries it.
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
-/// During a server list change, acquires a key that is already held at the server `first` at its
-/// other server too, without waiting. Returns nothing if the key is not available there. The usual
-/// delay after a restart is skipped, because the lease at `first` already excludes other holders.
-/// Throws Unavailable, ServerError.
+/// While the server list changes, a key must be locked at both its old and its new server. Given a
+/// key that is held at `first`, tries to lock it at the other server without waiting, and returns
+/// nothing if it is not available there. This works even if that server has just restarted, because
+/// the lease at `first` already excludes other holders. Throws Unavailable, ServerError.
 std::optional<Granted> acquire_at_second_server(RoutedLock lock, std::string label,
                                                 HomeServer first, InheritedToken fence,
                                                 std::chrono::milliseconds lease);

@@ -1,14 +1,14 @@
 // How an acquire talks to memcached: it writes its entry, reads the record in the same round trip,
 // and acts on what it has read (PROTOCOL.md, "Acquire").
 //
-// An uncontended key takes one round trip. try_acquire() sends an `add`, handle_result() finds that
-// our entry is the holder, and check_grant() returns it as Granted.
+// An uncontended key takes one round trip. try_acquire() sends an `add`, process_response() finds
+// that our entry is the holder, and validate_and_complete_grant() returns it as Granted.
 //
-// If the key is held, handle_result() summarizes the record as an AcquireState, performs the write
-// that next_action() chooses (entry/action.hpp), and returns Contended. A thread's first attempt is
-// usually not allowed to queue. Its second attempt appends our entry, either in first_request() or
-// as that write. A later attempt learns of the grant from a notification, in accept(), or by
-// polling the record.
+// If the key is held, process_response() summarizes the record as an AcquireState, performs the
+// write that next_action() chooses (entry/action.hpp), and returns Contended. A thread's first
+// attempt is usually not allowed to queue. Its second attempt appends our entry, either in
+// send_first_request() or as that write. A later attempt learns of the grant from a notification,
+// in accept(), or by polling the record.
 //
 // Each attempt also removes the expired entries ahead of ours. An entry has expired when the
 // server's clock has passed its expiry time, or when our own clock shows that a holder has not
@@ -50,35 +50,37 @@ using std::chrono::milliseconds;
 // client that finds the queue full polls without joining.
 constexpr std::size_t max_queued_waiters = 200;
 
-// A waiter joins the queue regardless of the queue's length if at least this much of its wait
-// timeout remains, because the holders may release sooner than usual.
-constexpr milliseconds always_enqueue_threshold{5};
+// If at least this much of its wait timeout remains, a waiter joins the queue even when the typical
+// hold time suggests that its turn will come too late, because the holders may release sooner than
+// usual.
+constexpr milliseconds min_wait_to_always_enqueue{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
-constexpr int max_refreshes = 4;
+constexpr int max_wait_refreshes = 4;
 
 /// Until when a server is presumed to be out of memory.
 struct ServerOutOfMemoryState {
   std::atomic<Clock::time_point> until;
 };
 
-/// Whether to stop retrying a write after which the item was missing `retries` times. A missing
-/// item means either that another client deleted it or that the server is out of memory, so memory
-/// is blamed only after `max_tries` retries. For the next second, the server is presumed to be
-/// full, and fail-open locks give up after one retry.
-bool is_out_of_retries(const RoutedLock& lock, int retries) {
-  auto& full_until = lock.server().state<ServerOutOfMemoryState>().until;
+/// Whether to give up on creating the lock's item, which was still missing after `retries` retries.
+/// Usually another client has just deleted the item, so a retry helps. After `max_tries` retries,
+/// we conclude that the server is out of memory. That conclusion is remembered for one second,
+/// during which fail-open locks give up after a single retry.
+bool should_assume_out_of_memory(const RoutedLock& lock, int retries) {
+  auto& out_of_memory_until = lock.server().state<ServerOutOfMemoryState>().until;
   if (retries < max_tries)
-    return retries > 0 && lock->is_fail_open() && Clock::now() < full_until.load();
-  full_until.store(Clock::now() + std::chrono::seconds(1));
+    return retries > 0 && lock->is_fail_open() && Clock::now() < out_of_memory_until.load();
+  out_of_memory_until.store(Clock::now() + std::chrono::seconds(1));
   return true;
 }
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_rewrite(const Record& found, const RoutedLock& lock) {
-  const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + confirmation_grace;
+  const milliseconds needed_item_lifetime =
+      min_lifetime(*lock, lock->first_lease.length) + confirmation_grace;
   const bool expires_soon =
-      found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
+      found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed_item_lifetime);
   return expires_soon || found.needs_compaction();
 }
 
@@ -94,8 +96,9 @@ void update_key_stats(const Record& found, const RoutedLock& lock,
   lock->stats.note_record_size(found);
   if (expires_soon) lock->stats.note_near_expiry();
   if (!is_shared) return;
-  const std::size_t others = found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
-  const bool has_room = others > 0 && found.entries.size() < max_record_entries &&
+  const std::size_t other_entry_count =
+      found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
+  const bool has_room = other_entry_count > 0 && found.entries.size() < max_record_entries &&
                         (found.has_room_for(lock->capacity) || found.holds(acquisition_id));
   lock->stats.note_free_capacity(lock.item_hash(), has_room ? lock->capacity : 0);
 }
@@ -104,15 +107,15 @@ void update_key_stats(const Record& found, const RoutedLock& lock,
 /// queue and leaving it again would delay others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto remaining = until - Clock::now();
-  return remaining >= always_enqueue_threshold ||
+  return remaining >= min_wait_to_always_enqueue ||
          static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < remaining;
 }
 
-/// Whether `holder` is a thread of this process that will wake our in-process queue when it
-/// releases the lock. That is not the case if it uses another in-process queue (for another server
-/// list), has not noticed that it got the lock, or is only a reservation. A non-exclusive holder
-/// does not count either, because other processes may hold the lock too.
-bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
+/// Whether `holder` is a thread of this process that will wake us when it unlocks. It will not if
+/// its client has a different server list and so a separate in-process queue, if it has not noticed
+/// that it got the lock, or if the lock is merely reserved for it. The holder must also be
+/// exclusive, because otherwise we may be waiting for other processes too.
+bool will_wake_local_waiters(const Entry& holder, const LockSpec& spec) {
   if (!belongs_to_this_process(holder.acquisition_id) ||
       !spec.stats.was_held_with_server_list(spec.list_hash))
     return false;
@@ -148,80 +151,82 @@ std::exception_ptr current_error_for(const Key& key) noexcept try {
 Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode)
     : writer_(std::move(lock_request)),
       home_servers_(routed_lock()),
-      wait_(routed_lock(), std::move(wake)),
-      expired_(routed_lock()),
-      guard_(spec().options.restart_guard),
+      queue_wait_(routed_lock(), std::move(wake)),
+      expired_entries_(routed_lock()),
+      restart_guard_(spec().options.restart_guard),
       may_pause_for_compaction_(wait_mode != WaitMode::no_wait) {}
 
-// One attempt
+// A single attempt to acquire the lock
 
-Contender::Attempt Contender::try_acquire(QueueJoinPolicy queueing) {
+Contender::Attempt Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
-  queueing_ = queueing;
+  queue_join_policy_ = queue_join_policy;
 
   // Write nothing if the server is known to have restarted so recently that no lock may be granted.
   // A restart that we do not know about yet is detected later, from the response. Skip this check
   // after a failed prefetch, because it could contact the failing server again.
   if (!has_failed()) {
-    const Admission admission =
-        spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
+    const Admission admission = spec().cluster->prepare(routed_lock().server(), spec().key,
+                                                        spec().options.timeout, restart_guard_);
     if (!admission.is_admitted) {
       dequeue_async();
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
     writer_.set_admitted_generation(admission.cache_generation);
 
-    // Lengthen the initial lease if recent requests have shown that the server is too slow for a
-    // short one.
-    if (!is_in_record_ && !prefetched_)
+    // Lengthen the initial lease if the server has recently responded so slowly that a short lease
+    // might expire before it can be renewed.
+    if (!is_in_record_ && !prefetch_result_)
       writer_.set_lease(std::max(writer_.lease(), routed_lock().first_lease()));
   }
 
   try {
-    // A prefetched response or a grant notification makes the first request unnecessary.
-    if (prefetched_) return handle_result(take_prefetched_response());
-    if (const auto grant = wait_.take_grant()) return accept(*grant);
+    // Skip the first request if prefetch() has already sent it, or if we were notified that we got
+    // the lock.
+    if (prefetch_result_) return process_response(take_prefetched_response());
+    if (const auto grant = queue_wait_.take_grant()) return accept_grant_notice(*grant);
 
-    if (const auto pause = pause_before_first_request()) return *pause;
-    return handle_result(first_request());
+    if (const auto pause = take_compaction_pause()) return *pause;
+    return process_response(send_first_request());
   } catch (const std::exception& error) {
-    recover_from(error);
+    clean_up_after_error(error);
     throw;
   }
 }
 
-/// The common case is the `add` at the end of this function. An `add` would fail if the record
-/// exists, so if this process has recently seen other entries there, the acquire saves a round trip
-/// by appending its entry right away.
-Response Contender::first_request() {
+/// Chooses and sends the first request of an attempt to acquire the lock. Normally that is an
+/// `add`, which creates the record and fails if it exists. If this process has recently seen other
+/// holders or waiters on the key, the `add` would probably fail, so we save a round trip by
+/// appending our entry instead.
+Response Contender::send_first_request() {
   if (!may_write_new_entry()) return writer_.read();
   const KeyStats& stats = spec().stats;
-  const auto begin_wait = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
+  const auto begin_wait = [&] { return queue_wait_.begin(writer_.acquisition_id(), Clock::now()); };
 
-  const bool expects_room_beside_others =
-      spec().capacity != exclusive &&
-      stats.had_room_for(routed_lock().item_hash(), spec().capacity);
-  if (expects_room_beside_others) return writer_.enqueue_or_add(begin_wait());
+  const bool expects_to_share_lock = spec().capacity != exclusive &&
+                                     stats.had_room_for(routed_lock().item_hash(), spec().capacity);
+  if (expects_to_share_lock) return writer_.enqueue_or_add(begin_wait());
 
   // Append without reading first only if the item was recently seen to be a lock record. Otherwise
   // the append could corrupt another application's item (PROTOCOL.md, "Rules of the record").
   const bool expects_queue =
       may_queue() && stats.contended() && stats.is_known_record(routed_lock().item_hash());
-  if (expects_queue && may_be_granted_in_time(spec(), queueing_.until, stats.waiters()))
+  if (expects_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
     return writer_.enqueue(begin_wait());
 
   // `add` fails if there is a record, so two clients can't both find the key free.
-  return last_read_ == LastRead::none ? writer_.add() : writer_.read();
+  return last_read_result_ == LastReadResult::none ? writer_.add() : writer_.read();
 }
 
 bool Contender::may_write_new_entry() const noexcept {
-  return !is_in_record_ && (last_read_ == LastRead::none || last_read_ == LastRead::contended);
+  return !is_in_record_ && (last_read_result_ == LastReadResult::none ||
+                            last_read_result_ == LastReadResult::contended);
 }
 
 /// Returns a pause if the lock's log has grown too long, at most once per acquire. Compacting the
 /// log needs a `cas`, which would keep failing if new clients appended their entries without a
 /// pause.
-std::optional<Contender::CompactionDelay> Contender::pause_before_first_request() {
+std::optional<Contender::CompactionDelay> Contender::take_compaction_pause() {
   if (!may_write_new_entry() || !may_pause_for_compaction_) return std::nullopt;
   may_pause_for_compaction_ = false;
   const auto pause = spec().stats.take_compaction_delay();
@@ -230,37 +235,40 @@ std::optional<Contender::CompactionDelay> Contender::pause_before_first_request(
 }
 
 /// Each iteration examines one response, and either returns a result or sends one more request.
-Contender::Attempt Contender::handle_result(Response response) {
+Contender::Attempt Contender::process_response(Response response) {
   Server& server = routed_lock().server();
   int add_retries = 0;
-  int refreshes = 0;
+  int refresh_count = 0;
   Action last_action = Action::nothing;
   for (int tries = 0; tries < max_contended_attempts; ++tries) {
-    if (const auto guarded = detect_restart_block(response)) return *guarded;
+    if (const auto restart_block = detect_block_after_restart(response)) return *restart_block;
 
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
     if (!response.snapshot.lock) {
       new_acquisition_id();
-      if (is_out_of_retries(routed_lock(), add_retries++)) raise_out_of_memory(server, spec().key);
+      if (should_assume_out_of_memory(routed_lock(), add_retries++))
+        raise_out_of_memory(server, spec().key);
       response = writer_.add();
       continue;
     }
 
     // If our last request removed an entry, the waiters behind that entry may now hold the lock.
-    Record found = read(response);
+    Record found = parse_response(response);
     if (last_action == Action::remove_expired || last_action == Action::dequeue)
       server.notifier().notify_holders(found, response.snapshot, writer_.acquisition_id());
     last_action = Action::nothing;
 
-    // Fast path: we hold the lock. The lease counts from before our write was sent, because the
-    // response may have been delayed (PROTOCOL.md, "Rules of leases").
+    // Fast path: we hold the lock. Measure the lease from when our write was sent, because the
+    // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
+    // leases").
     if (found.holds(writer_.acquisition_id())) {
-      record_held_state(found);
+      note_that_we_hold_lock(found);
       auto next = write_if_lease_not_valid(found, response.snapshot);
       if (!next) {
-        return check_grant(response.snapshot, std::move(found), writer_.written().started,
-                           writer_.lease(), GrantConfirmation::done);
+        return validate_and_complete_grant(response.snapshot, std::move(found),
+                                           writer_.written().started, writer_.lease(),
+                                           GrantConfirmation::done);
       }
       response = *std::move(next);
       continue;
@@ -269,9 +277,9 @@ Contender::Attempt Contender::handle_result(Response response) {
     if (withdraw_if_same_server(found, response.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const AcquireState state = acquire_state(found, response);
+    const AcquireState state = summarize_record(found, response);
     last_action = next_action(state);
-    if (last_action == Action::refresh_wait && refreshes++ == max_refreshes)
+    if (last_action == Action::refresh_wait && refresh_count++ == max_wait_refreshes)
       last_action = Action::nothing;
     if (last_action == Action::nothing) return report_contention(std::move(found), state, response);
     response = perform_action(last_action, found, response.snapshot.lock->cas);
@@ -282,7 +290,7 @@ Contender::Attempt Contender::handle_result(Response response) {
                     spec().key.text(), server.name());
 }
 
-Record Contender::read(Response& response) {
+Record Contender::parse_response(Response& response) {
   const Snapshot& snapshot = response.snapshot;
   std::optional<Record> found = writer_.take_record(response);
   if (!found) {
@@ -304,10 +312,10 @@ Record Contender::read(Response& response) {
 /// Otherwise, any entry that the failed request may have stored is removed in the background,
 /// because an orphaned entry would block all other clients for a whole lease (PROTOCOL.md, "Rules
 /// of releases").
-void Contender::recover_from(const std::exception& error) {
-  const bool keeps_its_place = is_in_record_ && spec().retries(error);
-  if (keeps_its_place) {
-    has_unacked_request_ = true;
+void Contender::clean_up_after_error(const std::exception& error) {
+  const bool keeps_queue_position = is_in_record_ && spec().retries(error);
+  if (keeps_queue_position) {
+    has_unanswered_request_ = true;
     return adopt_queue_entry(writer_.take_acquisition_id());
   }
 
@@ -318,23 +326,23 @@ void Contender::recover_from(const std::exception& error) {
 
 void Contender::new_acquisition_id() {
   writer_.new_acquisition_id();
-  wait_.end();
+  queue_wait_.end();
   is_in_record_ = false;
 }
 
 // When the record shows us as a holder
 
-void Contender::record_held_state(const Record& found) {
+void Contender::note_that_we_hold_lock(const Record& found) {
   const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
-  if (was_granted && wait_.note_grant_known())
+  if (was_granted && queue_wait_.mark_grant_seen())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
-/// A holder may rely on its lease only if the record that it read back shows that lease
-/// (PROTOCOL.md, "Rules of leases"). This function checks each condition in turn, and sends a write
-/// that fixes the first one that fails. An uncontended acquire needs no such write unless its owner
-/// is named.
+/// Checks that the record that we read back protects our entry for the whole lease (PROTOCOL.md,
+/// "Rules of leases"). If a check fails, sends a write that fixes the problem and returns its
+/// response. An uncontended acquire needs no such write, unless several processes share its owner
+/// name.
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
                                                             const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
@@ -344,12 +352,12 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
   const bool item_lasts = found.outlasts(own, written.with_expiry);
   const bool shows_our_write =
       own.count >= written.count && (written.is_bounded || !own.is_bounded());
-  const bool was_write_seen_in_previous_response = has_shown_unbounded_write_;
-  has_shown_unbounded_write_ = shows_our_write && !written.is_bounded;
+  const bool was_flag_already_seen_cleared = was_bounded_flag_seen_cleared_;
+  was_bounded_flag_seen_cleared_ = shows_our_write && !written.is_bounded;
 
-  // Our write did not take effect, so write again. If it was a `cas` that lost to another client's
-  // rewrite, and the item now lives long enough, append a renewal instead, because an append cannot
-  // lose such a race.
+  // Our write did not take effect, so write again. A `cas` is needed only to extend the item's TTL.
+  // If ours failed but another client has extended the TTL far enough, append a renewal instead,
+  // because an append cannot fail on a concurrent write.
   if (!shows_our_write) {
     const bool lost_cas_race = written.with_expiry && found.expiry != 0 && item_lasts;
     return lost_cas_race ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
@@ -359,12 +367,12 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
   // time is earlier than the one that we wrote.
   if (!own.confirmed || own.end < written.end) return writer_.extend(own, lease);
 
-  // If an earlier write got no response, the entry's higher `count` may come from that write and
-  // not from our latest one. Waiters start measuring the lease when they see `count` change, so
-  // they could start earlier than we do and remove us too soon. To prevent that, our writes now
-  // tell waiters to go by the stored expiry time, and we repeat the write until two consecutive
-  // responses show it (PROTOCOL.md, "Rules of watched leases").
-  if (writer_.unacked_writes() > 0 && !was_write_seen_in_previous_response)
+  // Waiters time our lease from when they see our entry's `count` change, whereas we time it from
+  // our latest write. If an earlier write got no response, the change may come from that write, so
+  // waiters could remove us while we still rely on the lease. In that case extend() tells waiters
+  // to use the stored expiry time instead, and we repeat it until two consecutive responses show
+  // that it took effect (PROTOCOL.md, "Rules of watched leases").
+  if (writer_.unacked_writes() > 0 && !was_flag_already_seen_cleared)
     return writer_.extend(own, lease);
 
   // Either the item would expire during our lease, or the lease duration stored in our entry is too
@@ -372,7 +380,7 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
   // record.
   if (!item_lasts || !own.allows(lease)) return rewrite_with_lease(found, snapshot);
 
-  if (lock_request().owner.is_named()) return join_named_owner(found, snapshot);
+  if (lock_request().owner.is_named()) return finish_named_owner_acquire(found, snapshot);
   return std::nullopt;
 }
 
@@ -385,26 +393,30 @@ Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) 
   return writer_.replace(std::move(record), snapshot.lock->cas);
 }
 
-Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found,
-                                          Clock::time_point started, milliseconds lease,
-                                          GrantConfirmation confirmation) {
+Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapshot, Record found,
+                                                          Clock::time_point started,
+                                                          milliseconds lease,
+                                                          GrantConfirmation confirmation) {
   assert(snapshot.lock && found.includes(writer_.acquisition_id()));
   const bool confirmed = confirmation == GrantConfirmation::done;
-  wait_.end();
+  queue_wait_.end();
 
-  // Threads of this process may pass the lock among themselves only for a limited time, which
-  // starts here. If they can reuse this entry without a request, start it now instead of when our
-  // request was sent, so that a slow response does not use up that time.
-  const bool includes_request_time = confirmed && !spec().may_reuse_entry();
-  if (cohort_.passes == 0) cohort_.since = includes_request_time ? started : Clock::now();
+  // To be fair to other processes, our threads may pass the lock among themselves only for a
+  // limited time, measured from `cohort_.since`. That period normally begins when our request was
+  // sent. If the threads can pass the lock without contacting memcached, it begins now, so that a
+  // slow response does not use it up.
+  const bool cohort_starts_at_request = confirmed && !spec().may_reuse_entry();
+  if (cohort_.passes == 0) cohort_.since = cohort_starts_at_request ? started : Clock::now();
 
   // The server metadata was read together with the record. It shows whether all clients use our
   // server list, and whether the server was restarted or flushed (PROTOCOL.md, "Rules of the server
   // list").
-  const Admission now = routed_lock().admit(snapshot, guard_);
+  const Admission now = routed_lock().admit(snapshot, restart_guard_);
 
-  // If the server has restarted since the record was read, our entry is gone. Otherwise, record on
-  // the server that it has granted a lock. That write can also reveal a restart.
+  // If the server has restarted since the record was read, our entry is gone. Otherwise, store a
+  // marker which says that the server has granted a lock, so that holders from before a restart no
+  // longer restore their locks. That write returns false if it finds that the server has restarted
+  // in the meantime.
   bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
   if (!is_gone && now.is_admitted)
     is_gone = !write_granted_marker(routed_lock().server(), spec().key.text(), now);
@@ -442,11 +454,11 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
 // When another client holds the lock
 
-AcquireState Contender::acquire_state(const Record& found, const Response& response) {
+AcquireState Contender::summarize_record(const Record& found, const Response& response) {
   AcquireState at;
   at.position = found.queue_position(writer_.acquisition_id());
   if (at.position) {
-    at.is_newly_queued = !wait_.has_polled();
+    at.is_newly_queued = !queue_wait_.has_polled();
     record_queued_state(found, response, at);
   } else {
     // Our entry is not in the record, but it may have been granted the lock and removed without our
@@ -457,42 +469,44 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
 
   // Expired entries are about to be removed, so they must not cause a mode conflict or count toward
   // the length of the queue.
-  const bool defers_to_earlier_waiters = at.position || last_read_ == LastRead::full;
-  expired_.find(found, writer_.acquisition_id(), defers_to_earlier_waiters);
-  at.has_expired_entries = expired_.any();
-  if (!at.has_expired_entries && !expired_.has_seen_expired()) check_modes(found);
+  const bool defers_to_earlier_waiters = at.position || last_read_result_ == LastReadResult::full;
+  expired_entries_.find(found, writer_.acquisition_id(), defers_to_earlier_waiters);
+  at.has_expired_entries = expired_entries_.has_entries_to_remove();
+  if (!at.has_expired_entries && !expired_entries_.has_seen_expired_entries())
+    throw_if_modes_conflict(found);
   at.is_free = found.entries.empty();
   if (at.has_expired_entries || at.is_free) return at;
 
-  at.may_share = may_hold_beside_others(found);
+  at.may_share = can_join_current_holders(found);
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
-  at.append_can_succeed = enqueued_at_cas_id_ != response.snapshot.lock->cas.id;
-  const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
-  if (!joins_the_holders) fill_in_queue_state(found, at);
+  at.append_can_succeed = cas_id_before_enqueue_ != response.snapshot.lock->cas.id;
+  const bool will_share_with_holders = !at.position && at.may_share && at.append_can_succeed;
+  if (!will_share_with_holders) fill_in_queue_state(found, at);
   return at;
 }
 
 void Contender::record_queued_state(const Record& found, const Response& response,
                                     const AcquireState& state) {
   is_in_record_ = true;
-  wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
+  queue_wait_.record_poll(found, *found.find(writer_.acquisition_id()), response,
+                          writer_.written());
 
-  // The first waiter announces itself to the holder. The holder then releases with an append right
-  // away, instead of trying to delete the item, and notifies the waiter.
+  // If we are the first waiter, send the holder a datagram to say so. When the holder unlocks, it
+  // then skips its usual attempt to delete the item, which would fail, and notifies us promptly.
   Server& server = routed_lock().server();
   const bool has_become_first = state.is_newly_queued && state.position == 0U;
   if (has_become_first && server.notifier().is_on())
     server.notifier().socket().notify_of_waiter(found.entries.front());
 }
 
-void Contender::check_modes(const Record& found) {
+void Contender::throw_if_modes_conflict(const Record& found) {
   if (is_mode_compatible(found, lock_request())) return;
   if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
   forget();
   raise_mode_conflict(found, lock_request());
 }
 
-bool Contender::may_hold_beside_others(const Record& found) const {
+bool Contender::can_join_current_holders(const Record& found) const {
   const OwnerId& owner = lock_request().owner;
   if (owner.is_named() && found.is_held_by(owner.word(), spec().capacity)) return true;
   return found.entries.size() < max_record_entries && found.has_room_for(spec().capacity);
@@ -501,44 +515,49 @@ bool Contender::may_hold_beside_others(const Record& found) const {
 void Contender::fill_in_queue_state(const Record& found, AcquireState& state) {
   const bool is_record_full = !state.position && found.entries.size() >= max_record_entries;
   state.is_full = is_record_full || state.position.value_or(found.waiters()) >= max_queued_waiters;
-  state.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
+  state.is_held_here =
+      queue_join_policy_.in_local_queue && will_wake_local_waiters(found.entries.front(), spec());
   state.may_queue = may_queue();
   state.may_be_granted_before_timeout =
-      state.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
+      state.may_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, found.waiters());
 
-  // Other waiters remove an entry that has not been written for too long, so refresh ours after
-  // half of that time.
+  // Other clients presume a waiter dead, and remove it, if it does not write to its entry within
+  // `refresh_period`. So refresh our entry after half of that time.
   if (state.position) {
-    const milliseconds refresh_period = std::min(wait_.length(), expired_.idle_timeout());
+    const milliseconds refresh_period =
+        std::min(queue_wait_.entry_lifetime(), expired_entries_.max_time_without_write());
     state.needs_refresh = needs_rewrite(found, routed_lock()) ||
                           Clock::now() >= writer_.written().started + refresh_period / 2;
   }
 
   if (state.is_full) {
-    last_read_ = LastRead::full;
+    last_read_result_ = LastReadResult::full;
     return;
   }
   spec().stats.note_contention(found.waiters());
-  last_read_ = state.is_held_here ? LastRead::held_here : LastRead::contended;
+  last_read_result_ =
+      state.is_held_here ? LastReadResult::held_by_local_thread : LastReadResult::contended;
 }
 
 Response Contender::perform_action(Action action, const Record& found, Cas cas) {
   switch (action) {
     case Action::enqueue: {
-      Response response = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
+      Response response =
+          writer_.enqueue(queue_wait_.begin(writer_.acquisition_id(), Clock::now()));
       // If the request was resent, the append may never have arrived, so an unchanged CAS id would
       // not prove that the item is full.
-      enqueued_at_cas_id_ = response.snapshot.was_resent ? 0 : cas.id;
+      cas_id_before_enqueue_ = response.snapshot.was_resent ? 0 : cas.id;
       return response;
     }
     case Action::refresh_wait:
       if (needs_rewrite(found, routed_lock())) return writer_.replace(found, cas);
-      return writer_.extend(*found.find(writer_.acquisition_id()), wait_.lengthen_for_refresh());
+      return writer_.extend(*found.find(writer_.acquisition_id()),
+                            queue_wait_.raise_lifetime_for_refresh());
     case Action::remove_expired:
-      expired_.warn_if_holder_expired(found);
-      if (auto pruned = expired_.choose_pruned_rewrite(found, cas.id))
-        return writer_.replace(*std::move(pruned), cas);
-      return writer_.append(expired_.removals());
+      expired_entries_.warn_if_holder_expired(found);
+      if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(found, cas.id))
+        return writer_.replace(*std::move(pruned_record), cas);
+      return writer_.append(expired_entries_.removal_log_ops());
     case Action::replace_empty_record:
       return writer_.replace(record_of(lock_request(), writer_.acquisition_id()), cas);
     case Action::dequeue:
@@ -552,7 +571,7 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
 Response Contender::leave_queue() {
   std::string log_op;
   append_leave_op(log_op, writer_.acquisition_id());
-  is_in_record_ = false;  // so that recover_from() does not keep the entry after an error
+  is_in_record_ = false;  // so that clean_up_after_error() does not keep the entry after an error
   Response response = writer_.append(std::move(log_op));
   new_acquisition_id();
   return response;
@@ -562,34 +581,34 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
                                                   const Response& response) {
   if (may_queue()) warn_of_slow_holder(routed_lock(), found.entries.front());
 
-  const bool is_notifiable = state.position && wait_.is_notifiable();
+  const bool is_notifiable = state.position && queue_wait_.is_notifiable();
   Contended result{contention_of(found, state, Clock::now() - response.sent_at, is_notifiable)};
-  result.contention.latest_poll_time = expired_.next_check();
-  contended_record_.emplace(std::move(found), response.snapshot.lock->cas);
+  result.contention.latest_poll_time = expired_entries_.latest_poll_time();
+  last_contended_record_.emplace(std::move(found), response.snapshot.lock->cas);
   return result;
 }
 
 /// Handles a notification that we were granted the lock. The waiter normally acknowledges the grant
 /// with a request, which starts its full lease.
 ///
-/// Only the waiter for a fail-open lock may use the lock immediately. It then has a short lease
-/// until a background thread sends the acknowledgment. This is safe because other clients wait for
-/// that acknowledgment for one lease duration, up to 2 s (`confirmation_grace`), before they remove
-/// the entry. The short lease is no longer than that, and counts from our last poll, which preceded
-/// the grant (PROTOCOL.md, "Rules of notifications").
-Contender::Attempt Contender::accept(const GrantNotice& grant) {
+/// With a fail-open lock, the waiter may instead use the lock immediately, while a background
+/// thread sends the acknowledgment. Other clients give a new holder one lease duration, up to 2 s
+/// (`confirmation_grace`), to acknowledge before they remove it. So until then, we rely on a lease
+/// of at most that length. We measure it from our last poll, which certainly preceded the grant
+/// (PROTOCOL.md, "Rules of notifications").
+Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const our_entry = found ? found->find(writer_.acquisition_id()) : nullptr;
-  if (our_entry == nullptr) return handle_result(writer_.read());
+  if (our_entry == nullptr) return process_response(writer_.read());
 
   is_in_record_ = true;
-  (void)wait_.note_grant_known();
+  (void)queue_wait_.mark_grant_seen();
   spec().stats.learn(found->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
-  const auto lease = wait_.lease_from_notification(grant, *our_entry, writer_.lease());
-  if (!lease || must_confirm_first())
-    return handle_result(writer_.extend(*our_entry, writer_.lease()));
+  const auto lease = queue_wait_.lease_from_notification(grant, *our_entry, writer_.lease());
+  if (!lease || must_acknowledge_before_use())
+    return process_response(writer_.extend(*our_entry, writer_.lease()));
 
   // The notification contains only our entry. Add a placeholder for the other entries, so that the
   // release does not delete the whole record. The placeholder is never written to the server,
@@ -598,28 +617,28 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
     found->entries.push_back(entry_of(lock_request(), "others"));
     found->entries.back().capacity = exclusive;
   }
-  return check_grant(lease->snapshot, *std::move(found), lease->started, lease->length,
-                     GrantConfirmation::pending);
+  return validate_and_complete_grant(lease->snapshot, *std::move(found), lease->started,
+                                     lease->length, GrantConfirmation::pending);
 }
 
-bool Contender::must_confirm_first() const {
+bool Contender::must_acknowledge_before_use() const {
   // A fail-closed or renewing holder relies on its full lease, so it cannot leave the
   // acknowledgment to a background thread. If the process stalled before that thread ran, another
   // client could take the lock within 2 s.
   if (!spec().is_fail_open() || spec().options.renew) return true;
-  // A request of ours that is still in flight could shorten the entry's expiry time, unless we
-  // acknowledge the grant first.
-  if (has_unacked_request_) return true;
+  // A delayed request from our time as a waiter could still arrive and shorten our entry's expiry
+  // time. Once we have acknowledged the grant, such a request can only extend it.
+  if (has_unanswered_request_) return true;
   // During a server list change, and for a named owner, the notification does not carry enough
   // information to determine the fencing token.
   const bool is_list_changing =
-      home_servers_.first() || home_servers_.needs_other_server(*wait_.metadata());
+      home_servers_.first() || home_servers_.needs_other_server(*queue_wait_.metadata());
   if (is_list_changing || lock_request().owner.is_named()) return true;
   return !can_renew(routed_lock());
 }
 
 Contender::Attempt Contender::receive(Handoff handoff) {
-  handoff.snapshot.matches_sent_value = false;  // the value was sent by another thread's writer
+  handoff.snapshot.matches_sent_value = false;  // our `writer_` did not send this record
   dequeue_async();
 
   // The previous holder passed on its own entry and lease, so no request is needed. The lease must
@@ -630,8 +649,8 @@ Contender::Attempt Contender::receive(Handoff handoff) {
     return Contended{};
   }
 
-  // Nothing may throw before the writer has taken over the entry, because until then an error would
-  // leave the entry in the record.
+  // Nothing may throw before `writer_` knows the entry's acquisition id, because the error handling
+  // needs that id to remove the entry from memcached.
   writer_.take_over(
       std::move(handoff.acquisition_id),
       {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
@@ -641,37 +660,38 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   cohort_ = handoff.cohort;
 
   try {
-    return handle_result({std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
+    return process_response(
+        {std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
   } catch (const std::exception& error) {
-    recover_from(error);
+    clean_up_after_error(error);
     throw;
   }
 }
 
-// Giving up
+// Giving up an acquire and leaving the queue
 
 Contender::~Contender() {
-  if (prefetched_) dequeue_async();
+  if (prefetch_result_) dequeue_async();
   if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
 }
 
 void Contender::forget() noexcept {
-  prefetched_.reset();
-  contended_record_.reset();
-  wait_.end();
+  prefetch_result_.reset();
+  last_contended_record_.reset();
+  queue_wait_.end();
   writer_.retire_acquisition_id();
   is_in_record_ = false;
 }
 
 void Contender::dequeue_async() noexcept {
-  const bool has_response = prefetched_ && !prefetched_->error;
+  const bool has_response = prefetch_result_ && !prefetch_result_->error;
   bool may_be_stored = is_in_record_ || writer_.may_have_stored();
 
   // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
   // nothing to remove.
-  if (has_response && !prefetched_->response.snapshot.matches_sent_value) {
+  if (has_response && !prefetch_result_->response.snapshot.matches_sent_value) {
     try {
-      const auto record = parse_record(prefetched_->response.snapshot.lock);
+      const auto record = parse_record(prefetch_result_->response.snapshot.lock);
       may_be_stored = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // out of memory; removing an absent entry is harmless
     }
@@ -685,9 +705,9 @@ void Contender::dequeue_async() noexcept {
 }
 
 void Contender::shorten_unconfirmed_grants() noexcept {
-  if (!contended_record_) return;
+  if (!last_contended_record_) return;
   try {
-    auto [record, cas] = *std::exchange(contended_record_, std::nullopt);
+    auto [record, cas] = *std::exchange(last_contended_record_, std::nullopt);
     shorten_unconfirmed_holders(routed_lock().server(), spec().key, std::move(record), cas);
   } catch (const std::exception&) {
     // The server is failing, so leave the queue in the background instead of blocking on another
@@ -697,7 +717,8 @@ void Contender::shorten_unconfirmed_grants() noexcept {
 }
 
 std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
-  // The adopting thread would not know about our writes that may still be in flight.
+  // Keep the entry if some of our writes to it may still be in flight, because the thread that
+  // takes it over would not know to allow for them.
   if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
   QueueEntry queue_entry{routed_lock(), writer_.take_acquisition_id()};
   forget();
@@ -706,24 +727,25 @@ std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
 
 void Contender::adopt_queue_entry(std::string acquisition_id) {
   forget();
-  // We do not know when the other thread last wrote the entry, so our lease cannot count from that
-  // write. Recording an impossibly late expiry time forces write_if_lease_not_valid() to write the
-  // entry again once it holds the lock.
+  // A lease is measured from the last write to the entry, but we do not know when the entry's
+  // previous thread sent that write. So pretend that we wrote an impossibly late expiry time. When
+  // we get the lock, write_if_lease_not_valid() finds that the stored time is earlier, and renews
+  // the entry.
   writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record_ = true;
-  (void)wait_.begin(writer_.acquisition_id());
+  (void)queue_wait_.begin(writer_.acquisition_id());
 }
 
 // After a restart of memcached (PROTOCOL.md, "Rules of restarts")
 
-/// After a restart or flush, earlier holders write their entries again to restore their locks. They
-/// would mistake our entry for a new holder and give up, so it must not stay in the record. We
-/// detect a flush only from the response to our write, so we remove the entry before any other
-/// request, even if it then turns out that locks may be granted.
+/// After a restart or flush, earlier holders write their entries again to restore their locks. If
+/// they found our entry there, they would conclude that they had lost the lock. We learn of a flush
+/// only from the response to the write that added our entry, so we remove the entry again at once,
+/// before we even check whether the server may grant locks.
 ///
 /// If the server appears freshly flushed in every iteration, it is out of memory and cannot keep
 /// any item.
-std::optional<Contender::BlockedByGuard> Contender::detect_restart_block(Response& response) {
+std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     // If the record disappeared while we were queued, read the metadata to check for a flush.
     const bool has_record_disappeared = is_in_record_ && !response.snapshot.lock;
@@ -732,34 +754,34 @@ std::optional<Contender::BlockedByGuard> Contender::detect_restart_block(Respons
 
     // Fast path: the server has not been restarted or flushed since this acquire last checked.
     const Snapshot& snapshot = response.snapshot;
-    const bool is_new_generation = needs_restart_guard_check(snapshot);
-    if (!is_new_generation && snapshot.incarnation == writer_.admitted_generation().incarnation)
+    const bool may_have_been_reset = needs_restart_guard_check(snapshot);
+    if (!may_have_been_reset && snapshot.incarnation == writer_.admitted_generation().incarnation)
       return std::nullopt;
 
-    if (is_new_generation) withdraw_entry(response);
-    const Admission admission = routed_lock().admit(snapshot, guard_);
+    if (may_have_been_reset) withdraw_entry(response);
+    const Admission admission = routed_lock().admit(snapshot, restart_guard_);
     if (!admission.is_admitted) {
       if (!snapshot.lock) forget();
-      dequeue_async();  // our entry may still exist, as after a warm restart
+      dequeue_async();  // our entry may have survived, if memcached kept its data
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
 
     writer_.set_admitted_generation(admission.cache_generation);
-    if (!is_new_generation) return std::nullopt;
+    if (!may_have_been_reset) return std::nullopt;
     response = writer_.read_with_metadata();
   }
   raise_out_of_memory(routed_lock().server(), spec().key);
 }
 
 bool Contender::needs_restart_guard_check(const Snapshot& snapshot) const {
-  return guard_ != RestartGuard::off && snapshot.includes_metadata &&
+  return restart_guard_ != RestartGuard::off && snapshot.includes_metadata &&
          !writer_.admitted_generation().is_proven_by(snapshot);
 }
 
 void Contender::withdraw_entry(Response& response) {
-  is_in_record_ = false;  // so that recover_from() does not keep the entry after an error
+  is_in_record_ = false;  // so that clean_up_after_error() does not keep the entry after an error
   if (const std::optional<Item>& item = response.snapshot.lock) {
-    if (Record found = read(response); found.includes(writer_.acquisition_id()))
+    if (Record found = parse_response(response); found.includes(writer_.acquisition_id()))
       remove_entry(routed_lock().server(), spec().key, writer_.acquisition_id(), found, item->cas);
   }
   new_acquisition_id();
@@ -790,23 +812,24 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
                                                            const Placement& placement) {
   // The key is already held at another server, and this is the second of its two servers.
   if (const auto& first = home_servers_.first()) {
-    const bool is_same = first->metadata().id == admission.metadata->id;
-    if (!is_same && !home_servers_.is_second_server_outdated({admission.metadata, {}}))
+    const bool is_same_server = first->metadata().id == admission.metadata->id;
+    if (!is_same_server && !home_servers_.is_server_pair_outdated({admission.metadata, {}}))
       return std::move(granted);
     granted.remove_now();
-    if (is_same) return SameServer{};
+    if (is_same_server) return SameServer{};
     return NeedsOtherServerFirst{};
   }
 
-  // Clients lock at the old list's server first, because fencing tokens must come from the new
-  // list's server. Mutual exclusion does not depend on this order.
+  // Lock the key at its old server first and at its new server second, because the second server
+  // issues the fencing token, which must come from the new one. If we started at the wrong server,
+  // release the lock and start again. Mutual exclusion does not depend on this order.
   const bool server_has_older_list =
       !placement.includes_this_server &&
       spec().cluster->precedes(admission.metadata->list, routed_lock().server(),
                                routed_lock().membership());
-  const bool is_out_of_order =
+  const bool must_lock_other_server_first =
       placement.includes_this_server || placement.next_home != nullptr || server_has_older_list;
-  if (placement.current_home != nullptr && is_out_of_order) {
+  if (placement.current_home != nullptr && must_lock_other_server_first) {
     granted.remove_now();
     return NeedsOtherServerFirst{placement.current_home};
   }
@@ -822,7 +845,8 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
 
 // Named owners, which several processes share (OwnerId::named())
 
-std::optional<Response> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
+std::optional<Response> Contender::finish_named_owner_acquire(const Record& found,
+                                                              const Snapshot& snapshot) {
   const Entry& our_entry = *found.find(writer_.acquisition_id());
   if (!our_entry.fence) return propose_fencing_token(snapshot);
 
@@ -851,9 +875,9 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
   }
 
   // If the lock must be held at another server too, the fencing token comes from there.
-  const auto& versioned = snapshot.metadata;
-  if (versioned && (home_servers_.needs_other_server(*versioned) ||
-                    home_servers_.is_second_server_outdated(*versioned)))
+  const auto& versioned_metadata = snapshot.metadata;
+  if (versioned_metadata && (home_servers_.needs_other_server(*versioned_metadata) ||
+                             home_servers_.is_server_pair_outdated(*versioned_metadata)))
     return std::nullopt;
 
   std::string log_op;
@@ -873,7 +897,7 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> contenders)
     } catch (...) {
       has_response = false;
       for (Contender* contender : chunk)
-        contender->prefetched_ = Prefetched{{}, current_error_for(contender->spec().key)};
+        contender->prefetch_result_ = PrefetchResult{{}, current_error_for(contender->spec().key)};
     }
   });
   return has_response;
@@ -885,7 +909,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   for (Contender* contender : contenders) {
     const LockSpec& spec = contender->spec();
     const Admission admission =
-        spec.cluster->prepare(server, spec.key, spec.options.timeout, contender->guard_);
+        spec.cluster->prepare(server, spec.key, spec.options.timeout, contender->restart_guard_);
     if (!admission.is_admitted || contender->is_in_record_) continue;
 
     contender->writer_.set_admitted_generation(admission.cache_generation);
@@ -898,28 +922,29 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   replace_released_entries(server, senders);
 
   // If the server was restarted or flushed, remove all of our new entries now, because they would
-  // stop earlier holders from restoring their locks. Each key's own attempt would remove its entry
-  // too, but only after the first key's attempt has reinitialized the server.
+  // stop earlier holders from restoring their locks. Leaving that to each key's try_acquire() would
+  // be too slow, because the first of those calls must recreate the server's metadata before the
+  // others run.
   std::erase_if(senders, [](const Contender* contender) {
-    return !contender->needs_restart_guard_check(contender->prefetched_->response.snapshot);
+    return !contender->needs_restart_guard_check(contender->prefetch_result_->response.snapshot);
   });
   release_prefetched(server, senders);
 }
 
 Response Contender::take_prefetched_response() {
-  Prefetched prefetched = *std::exchange(prefetched_, std::nullopt);
+  PrefetchResult prefetched = *std::exchange(prefetch_result_, std::nullopt);
   if (prefetched.error) std::rethrow_exception(prefetched.error);
   return std::move(prefetched.response);
 }
 
-/// After a stall, entries that this process has released may still be in their records, because the
-/// background thread has not removed them yet. Replacing them all in one batch saves two round
-/// trips per key.
+/// After the server was unresponsive, keys may still appear to be held by entries that this process
+/// has released but not yet removed in the background. Overwriting them all in one batch saves the
+/// two round trips per key that removing and then acquiring would take.
 void Contender::replace_released_entries(Server& server, std::span<Contender* const> contenders) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
   for (Contender* contender : contenders) {
-    const Snapshot& snapshot = contender->prefetched_->response.snapshot;
+    const Snapshot& snapshot = contender->prefetch_result_->response.snapshot;
     const auto record = snapshot.matches_sent_value ? std::nullopt : parse_record(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
@@ -936,10 +961,10 @@ void Contender::send_first_requests(Server& server, std::span<Contender* const> 
                                     std::span<const Server::Write> requests) {
   if (requests.empty()) return;
   const auto sent_at = Clock::now();
-  std::vector<Snapshot> found = server.write_and_read_all(requests);
+  std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
   for (std::size_t i = 0; i < senders.size(); ++i) {
-    senders[i]->prefetched_ =
-        Prefetched{senders[i]->writer_.process_add_response(std::move(found[i]), sent_at), nullptr};
+    senders[i]->prefetch_result_ = PrefetchResult{
+        senders[i]->writer_.process_add_response(std::move(snapshots[i]), sent_at), nullptr};
   }
 }
 
@@ -949,17 +974,18 @@ void Contender::release_prefetched(Server& server,
     std::vector<Contender*> sole_holders;
     std::vector<Server::Write> requests;
     for (Contender* contender : contenders) {
-      if (!contender->prefetched_ || !contender->prefetched_->response.snapshot.matches_sent_value)
+      if (!contender->prefetch_result_ ||
+          !contender->prefetch_result_->response.snapshot.matches_sent_value)
         continue;
       sole_holders.push_back(contender);
       requests.push_back({.key = &contender->spec().key,
                           .command = Server::Command::remove,
-                          .cas = contender->prefetched_->response.snapshot.lock->cas});
+                          .cas = contender->prefetch_result_->response.snapshot.lock->cas});
     }
-    std::vector<Snapshot> found;
-    if (!requests.empty()) found = server.write_and_read_all(requests);
+    std::vector<Snapshot> snapshots;
+    if (!requests.empty()) snapshots = server.write_and_read_all(requests);
     for (std::size_t i = 0; i < sole_holders.size(); ++i) {
-      const auto record = parse_record(found[i].lock);
+      const auto record = parse_record(snapshots[i].lock);
       if (record && record->includes(sole_holders[i]->writer_.acquisition_id())) continue;
       sole_holders[i]->forget();
       LocalQueue::wake(sole_holders[i]->spec());

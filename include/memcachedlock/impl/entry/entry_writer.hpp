@@ -29,10 +29,10 @@ struct Response {
   std::optional<Record> record = {};
 };
 
-/// Writes one entry, under an acquisition id that is never reused. It remembers its last write, so
-/// that the caller can compare that write with the entry that is read back. If the entry's `end`
-/// and `count` are at least those of the write, the lease or wait counts from when the write was
-/// sent.
+/// Writes the entry of one holder or waiter to memcached, under an acquisition id that is never
+/// reused. It remembers its last write, so that the caller can check whether that write took
+/// effect. It did if the entry that is read back has at least the written expiry time (`end`) and
+/// version (`count`), and the lease or wait then counts from when the write was sent.
 ///
 /// Used by one thread at a time.
 class EntryWriter {
@@ -58,22 +58,23 @@ class EntryWriter {
     Clock::time_point started{};
     std::int64_t end = 0;
     std::uint64_t count = 0;
-    bool with_expiry = false;  ///< the write also set the item's expiry
-    /// Whether the write lets waiters measure the lease with their own clocks
-    /// (Entry::is_bounded()). If not, the write has taken effect only once the stored entry forbids
-    /// that too.
+    bool with_expiry = false;  ///< the write also set the TTL of the lock's item
+    /// Whether the write promised that the lease is no longer than the duration stored in the
+    /// entry. A write that withdraws this promise has taken effect only once Entry::is_bounded() is
+    /// false for the entry that is read back.
     bool is_bounded = true;
   };
   [[nodiscard]] const LastWrite& written() const noexcept { return last_write_; }
   /// The number of writes that got no response, and so may still arrive and increment the entry's
   /// `count`.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
-  /// Takes over an entry that another thread has written.
+  /// Makes this writer responsible for an existing entry that another thread of this process wrote.
+  /// The second argument describes that thread's last write.
   void take_over(std::string acquisition_id, const LastWrite& written) noexcept;
 
-  /// Identifies the period between restarts or flushes of the server for which this acquire has
-  /// checked that locks may be granted. If the server has restarted since, requests that would add
-  /// an entry only read the record.
+  /// Identifies the server's state when this acquire last checked that the server may grant locks.
+  /// The value changes with each restart or flush. If the server has restarted since that check,
+  /// add() and enqueue() only read the record.
   [[nodiscard]] const CacheGeneration& admitted_generation() const noexcept {
     return admitted_generation_;
   }
@@ -86,9 +87,10 @@ class EntryWriter {
   Response read_with_metadata();
   /// Creates a record with us as its only holder, unless a record already exists.
   Response add();
-  /// The two halves of add(), for callers that send several adds in one round trip.
+  /// These two functions build the request of add() and process its response, for callers that send
+  /// several such requests in one round trip.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Response process_add_response(Snapshot&& found, Clock::time_point sent_at);
+  [[nodiscard]] Response process_add_response(Snapshot&& snapshot, Clock::time_point sent_at);
   /// Appends our entry as a waiter that expires after `length`. The entry holds the lock
   /// immediately if its mode is compatible with all entries ahead of it.
   Response enqueue(std::chrono::milliseconds length);
@@ -110,7 +112,7 @@ class EntryWriter {
   [[nodiscard]] Server::Write make_enqueue_request(std::chrono::milliseconds length) const;
   Response send(const Server::Write& write);
   /// Sends a write that may increment the entry's `count`. If the write gets no response or has to
-  /// be resent, it is included in unacked_writes().
+  /// be resent, it may still arrive later, so it is counted in unacked_writes().
   Response send_tracking_unacked(const Server::Write& write);
 
   LockRequest lock_request_;

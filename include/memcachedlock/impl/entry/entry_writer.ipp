@@ -71,8 +71,9 @@ Response EntryWriter::read_with_metadata() { return send({.key = &lock_->key}); 
 
 Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
-  // If a non-exclusive lock is requested while all connections are in use, expect many holders too.
-  // A burst of readers can arrive before the key's statistics show any of them.
+  // write_record() can combine the requests of several threads if a lock has many holders. The
+  // key's statistics lag behind a sudden burst of readers, so also assume many holders if the lock
+  // is not exclusive and all connections are in use.
   const bool expects_many_holders =
       lock_->stats.has_many_holders() || (lock_->capacity != exclusive && lock_.server().is_busy());
   return {write_record(lock_.server(), write, expects_many_holders), sent_at};
@@ -95,9 +96,9 @@ Server::Write EntryWriter::prepare_add() {
           .stored = &may_have_stored_entry_};
 }
 
-Response EntryWriter::process_add_response(Snapshot&& found, Clock::time_point sent_at) {
+Response EntryWriter::process_add_response(Snapshot&& snapshot, Clock::time_point sent_at) {
   last_write_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
-  return {std::move(found), sent_at};
+  return {std::move(snapshot), sent_at};
 }
 
 Response EntryWriter::add() {
@@ -143,9 +144,10 @@ Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
                       .command = Server::Command::append,
                       .wait = length,
                       .stored = &may_have_stored_entry_};
-  // A bounded write lets waiters remove the entry once the lease duration stored in it has passed.
-  // An entry that we took over from another thread stores that thread's duration, so if our lease
-  // is longer, the write must not be bounded.
+  // `is_bounded` promises waiters that our lease is no longer than the duration stored in the
+  // entry, so that they may remove the entry after that time. We cannot promise that if our lease
+  // is longer, which can happen when another thread created the entry, or if an earlier write may
+  // still be in flight.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
   append_renew_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
   Response response = send_tracking_unacked(write);
@@ -166,11 +168,12 @@ Response EntryWriter::append(std::string log_ops) {
 Response EntryWriter::replace(Record record, const Cas& cas) {
   sent_ = std::move(record);
   sent_->op_count = sent_->entries.size();
-  const milliseconds needed = min_lifetime(*lock_, lease());
-  Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), unchanged_lifetime(*sent_).item)};
+  const milliseconds needed_item_lifetime = min_lifetime(*lock_, lease());
+  Lifetime lifetime{
+      {}, lease(), std::max(max_lifetime(needed_item_lifetime), unchanged_lifetime(*sent_).item)};
   const Entry* const our_entry = sent_->find(acquisition_id_);
-  const bool holds = our_entry != nullptr && sent_->holds(acquisition_id_);
-  if (holds) {
+  const bool is_holder = our_entry != nullptr && sent_->holds(acquisition_id_);
+  if (is_holder) {
     lifetime.holder = acquisition_id_;
     if (sent_->entries.size() == 1)
       lifetime.item = lease_lifetime(acquisition_id_, lock_request_).item;
@@ -181,7 +184,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
                                              .lifetime = lifetime,
                                              .cas = cas,
                                              .stored = &may_have_stored_entry_});
-  if (holds)
+  if (is_holder)
     last_write_ = {.started = response.sent_at,
                    .end = our_entry->end,
                    .count = our_entry->count,

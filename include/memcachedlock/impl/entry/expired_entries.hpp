@@ -29,29 +29,33 @@ class ExpiredEntries {
   /// write at once. May read the server's clock. Throws Unavailable, ServerError.
   void find(const Record& found, const std::string& acquisition_id, bool defers_to_earlier_waiters);
 
-  /// Whether the last find() found entries that this acquire should remove now.
-  [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
+  /// Whether the last find() found expired entries that this acquire should remove now.
+  [[nodiscard]] bool has_entries_to_remove() const noexcept { return !expired_.empty(); }
   /// Whether this acquire has seen expired entries, including ones that it is leaving for the
   /// waiters ahead of it to remove.
-  [[nodiscard]] bool has_seen_expired() const noexcept { return expired_seen_since_.has_value(); }
-  /// How long a waiter may go without writing to its entry before other clients presume it dead.
-  /// There is a limit only while a new holder is late in acknowledging its grant, because the
-  /// client that removes such a holder also removes all waiters that have written nothing in the
-  /// meantime.
-  [[nodiscard]] std::chrono::milliseconds idle_timeout() const noexcept { return idle_timeout_; }
-  /// When the record must be read again, so that an expiry is noticed at once.
-  [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
-  /// If the first expired entry is a holder, passes it to warn_of_dead_holder() with the time that
-  /// this process has waited for it. REQUIRES: any().
+  [[nodiscard]] bool has_seen_expired_entries() const noexcept {
+    return expiry_first_seen_at_.has_value();
+  }
+  /// How long we may wait without writing to our queue entry before other clients presume us dead.
+  /// Normally there is no such limit. But when a client was granted the lock and fails to
+  /// acknowledge it, whoever removes that client also removes every waiter that has written nothing
+  /// since the grant.
+  [[nodiscard]] std::chrono::milliseconds max_time_without_write() const noexcept {
+    return max_time_without_write_;
+  }
+  /// The latest time for our next poll, so that we notice promptly when a holder's lease expires.
+  [[nodiscard]] Clock::time_point latest_poll_time() const noexcept { return latest_poll_time_; }
+  /// If the first expired entry is a holder, reports through warn_of_dead_holder() that it never
+  /// released the lock, and how long this process waited for it. REQUIRES: has_entries_to_remove().
   void warn_if_holder_expired(const Record& found) const noexcept;
 
   /// Returns the record without the expired entries if the caller should rewrite it with a `cas`.
   /// Returns nothing if the caller should append removals() instead. A rewrite is better when there
-  /// is much to remove or the item is full, but unlike an append it fails on a concurrent write, so
-  /// it is never chosen twice in a row. `cas_id` is the CAS id of `found`.
-  [[nodiscard]] std::optional<Record> choose_pruned_rewrite(const Record& found,
-                                                            std::uint64_t cas_id);
-  [[nodiscard]] std::string removals() const;
+  /// is much to remove or the item is full. But unlike an append, a rewrite fails if another client
+  /// writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of `found`.
+  [[nodiscard]] std::optional<Record> pruned_record_if_rewriting(const Record& found,
+                                                                 std::uint64_t cas_id);
+  [[nodiscard]] std::string removal_log_ops() const;
 
   explicit ExpiredEntries(const RoutedLock& lock) : lock_(lock) {}
 
@@ -63,17 +67,19 @@ class ExpiredEntries {
                             bool defers_to_earlier_waiters);
 
   const RoutedLock& lock_;
-  std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT
+  // The acquisition id and the version (Entry::count) of each expired entry.
+  std::vector<std::pair<std::string, std::uint64_t>> expired_;
   /// The acquisition ids of the waiters that wrote nothing while a new holder failed to acknowledge
   /// its grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;
-  std::optional<Clock::time_point> expired_seen_since_;
-  std::chrono::milliseconds idle_timeout_ = std::chrono::milliseconds::max();
-  Clock::time_point next_check_ = Clock::time_point::max();
+  std::optional<Clock::time_point> expiry_first_seen_at_;
+  std::chrono::milliseconds max_time_without_write_ = std::chrono::milliseconds::max();
+  Clock::time_point latest_poll_time_ = Clock::time_point::max();
   // For each entry of the record, when this process first saw it in its current state.
   std::vector<Clock::time_point> unchanged_since_;
   bool was_last_removal_rewrite_ = false;
-  std::uint64_t appended_at_cas_id_ = 0;  // the record's CAS id before we last appended removals
+  std::uint64_t cas_id_before_last_removal_ =
+      0;  // the record's CAS id before we last appended removals
 };
 
 /// Rewrites `record` so that each holder that has not acknowledged its grant expires within

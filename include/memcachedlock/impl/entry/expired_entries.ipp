@@ -17,8 +17,8 @@ using std::chrono::milliseconds;
 
 // Before a waiter removes an expired entry, it waits this long for each waiter ahead of it, so that
 // usually only the first waiter sends the removal.
-constexpr milliseconds stagger_per_waiter{250};
-constexpr std::size_t max_stagger_steps = 8;
+constexpr milliseconds removal_delay_per_waiter{250};
+constexpr std::size_t max_waiters_to_defer_to = 8;
 
 // The maximum number of entries that one `append` removes.
 constexpr std::size_t max_removals_per_append = 16;
@@ -27,11 +27,12 @@ constexpr std::size_t max_removals_per_append = 16;
 /// it has expired by ours.
 Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + milliseconds(10); }
 
-/// Returns how often to poll while waiting behind `entry`, which may get the lock and fail to
-/// acknowledge it. Waiters that write nothing before the acknowledgment times out are removed with
-/// that entry. So the interval is at most a third of the timeout: waiters notice the grant in the
-/// first third, wait during the second, and write in the last to show that they are alive.
-milliseconds grant_poll_interval(const Entry& entry) {
+/// Returns the polling interval for a waiter that is queued behind `entry`. If `entry` gets the
+/// lock but does not acknowledge that in time, it is removed, along with every waiter that wrote
+/// nothing during that timeout. A live waiter needs three intervals to avoid this: one to notice
+/// the grant, one to see that the acknowledgment is late, and one to write to its own entry. So the
+/// interval is at most a third of the timeout.
+milliseconds poll_interval_behind(const Entry& entry) {
   return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }
 
@@ -47,8 +48,8 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
                           bool defers_to_earlier_waiters) {
   expired_.clear();
   inactive_waiters_.clear();
-  idle_timeout_ = milliseconds::max();
-  next_check_ = Clock::time_point::max();
+  max_time_without_write_ = milliseconds::max();
+  latest_poll_time_ = Clock::time_point::max();
   unchanged_since_.clear();
   // This process has released the first entry, but its removal has failed or not arrived yet.
   if (!found.entries.empty() && was_released(found.entries.front().acquisition_id)) {
@@ -62,44 +63,48 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
 
 /// Whether our own clock shows that `holder` has outlived its lease, or its time to acknowledge the
 /// grant. `since` is when this process first saw the holder's latest write, so the lease began no
-/// later than that. Also lowers `idle_timeout_` and `next_check_` as this holder requires.
+/// later than that. As a side effect, moves our next poll (`latest_poll_time_`) forward to when the
+/// holder will expire, and sets `max_time_without_write_` if its acknowledgment is late.
 bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
                                         Clock::time_point now) {
   const milliseconds allowed_time = holder.confirmed ? holder.lease : confirmation_timeout(holder);
-  if (const auto overdue_at = since + grant_poll_interval(holder); !holder.confirmed) {
-    if (now >= overdue_at) idle_timeout_ = std::min(idle_timeout_, allowed_time);
-    if (now < overdue_at && is_short_lease(holder.lease))
-      next_check_ = std::min(next_check_, overdue_at);
+  if (const auto ack_overdue_at = since + poll_interval_behind(holder); !holder.confirmed) {
+    if (now >= ack_overdue_at)
+      max_time_without_write_ = std::min(max_time_without_write_, allowed_time);
+    if (now < ack_overdue_at && is_short_lease(holder.lease))
+      latest_poll_time_ = std::min(latest_poll_time_, ack_overdue_at);
   }
   const auto end = since + allowed_time + drift_allowance(allowed_time);
-  next_check_ = std::min(next_check_, now < end ? end : now + Backoff::max_pause_in_queue);
+  latest_poll_time_ =
+      std::min(latest_poll_time_, now < end ? end : now + Backoff::max_pause_in_queue);
   return now >= end && (!holder.confirmed || holder.is_bounded() || holder.end == 0);
 }
 
-/// Finds the holders whose lease has expired by our own clock. Each waiter started measuring at a
-/// different moment, so they do not all send the removal at once, and no extra delay is needed.
+/// Finds the holders whose lease has expired by our own clock. They can be removed at once without
+/// a burst of duplicate removals, because each waiter began timing the lease at a different moment.
 void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& acquisition_id) {
   const auto now = Clock::now();
   unchanged_since_ = observe_entries(lock_, found, now);
   const std::vector<Clock::time_point>& since = unchanged_since_;
   const std::size_t holders = found.holders();
-  auto unconfirmed_since = Clock::time_point::min();
+  auto latest_expired_grant_time = Clock::time_point::min();
   for (std::size_t i = 0; i < holders; ++i) {
     const Entry& holder = found.entries[i];
     if (!has_exceeded_lease(holder, since[i], now)) continue;
     expired_.emplace_back(holder.acquisition_id, holder.count);
-    if (!holder.confirmed) unconfirmed_since = std::max(unconfirmed_since, since[i]);
+    if (!holder.confirmed)
+      latest_expired_grant_time = std::max(latest_expired_grant_time, since[i]);
   }
   // While a new holder is late in acknowledging its grant, every live waiter writes to its own
   // entry. A waiter whose entry has not changed since that grant is therefore presumed dead.
   for (std::size_t i = holders; i < found.entries.size(); ++i) {
     const std::string& waiter = found.entries[i].acquisition_id;
-    if (since[i] <= unconfirmed_since && waiter != acquisition_id)
+    if (since[i] <= latest_expired_grant_time && waiter != acquisition_id)
       inactive_waiters_.push_back(waiter);
   }
   for (const Entry& entry : entries_before(found, acquisition_id)) {
     if (!entry.confirmed && is_short_lease(entry.lease))
-      next_check_ = std::min(next_check_, now + grant_poll_interval(entry));
+      latest_poll_time_ = std::min(latest_poll_time_, now + poll_interval_behind(entry));
   }
 }
 
@@ -110,59 +115,61 @@ void ExpiredEntries::find_by_server_clock(const Record& found, const std::string
                                           bool defers_to_earlier_waiters) {
   const auto now = Clock::now();
   const std::size_t holders = found.holders();
-  const auto ahead = entries_before(found, acquisition_id);
+  const auto entries_ahead = entries_before(found, acquisition_id);
   std::size_t waiters_ahead = 0;  // waiters ahead that may remove entries first
   bool may_have_expired = false;
-  for (std::size_t i = 0; i < ahead.size(); ++i) {
+  for (std::size_t i = 0; i < entries_ahead.size(); ++i) {
     const bool seems_expired =
-        ahead[i].end != 0 && lock_.server().clock().seems_expired(ahead[i].end);
+        entries_ahead[i].end != 0 && lock_.server().clock().seems_expired(entries_ahead[i].end);
     // Our estimate of the server's clock may be a second behind. A caller that is not queued, such
     // as try_lock(), may not poll again, so it asks the server for the time if the entry expires
     // within that second.
-    const bool is_near_end = !defers_to_earlier_waiters && ahead[i].end != 0 &&
-                             lock_.server().clock().seems_expired(ahead[i].end - 1);
-    may_have_expired = may_have_expired || seems_expired || is_near_end;
+    const bool may_expire_within_second =
+        !defers_to_earlier_waiters && entries_ahead[i].end != 0 &&
+        lock_.server().clock().seems_expired(entries_ahead[i].end - 1);
+    may_have_expired = may_have_expired || seems_expired || may_expire_within_second;
     if (defers_to_earlier_waiters && i >= holders && !seems_expired) ++waiters_ahead;
   }
   const Clock::duration removal_delay =
-      stagger_per_waiter * static_cast<int>(std::min(waiters_ahead, max_stagger_steps));
-  const auto is_removal_delay_over = [&] { return now >= *expired_seen_since_ + removal_delay; };
-  if (expired_seen_since_ && !is_removal_delay_over()) return;
+      removal_delay_per_waiter * static_cast<int>(std::min(waiters_ahead, max_waiters_to_defer_to));
+  const auto is_removal_delay_over = [&] { return now >= *expiry_first_seen_at_ + removal_delay; };
+  if (expiry_first_seen_at_ && !is_removal_delay_over()) return;
   const std::int64_t server_time = may_have_expired ? lock_.server().time(lock_->key) : 0;
-  for (const Entry& entry : ahead) {
+  for (const Entry& entry : entries_ahead) {
     if (entry.has_ended(server_time)) expired_.emplace_back(entry.acquisition_id, entry.count);
   }
   if (!expired_.empty()) {
-    if (!expired_seen_since_) expired_seen_since_ = now;
+    if (!expiry_first_seen_at_) expiry_first_seen_at_ = now;
     if (!is_removal_delay_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(found.entries).first(holders), &Entry::confirmed)) {
-    // We delay our removals to let the waiters ahead go first. Restart that delay only once all
-    // holders have acknowledged their grants. Otherwise the new holder may be dead too, and we
-    // would wait again for the same waiters that have just failed to act.
-    expired_seen_since_.reset();
+    // Nothing has expired, so reset the timer with which we give the waiters ahead of us the first
+    // chance to remove an expired entry. Keep it running while a new holder has not acknowledged
+    // its grant. That holder may be dead too, and we should not wait a second time for waiters that
+    // did not remove the previous one.
+    expiry_first_seen_at_.reset();
   }
 }
 
 void ExpiredEntries::warn_if_holder_expired(const Record& found) const noexcept {
   const Entry& expired = *found.find(expired_.front().first);
   const auto i = static_cast<std::size_t>(&expired - found.entries.data());
-  const bool is_observed_holder =
+  const bool is_reportable_holder =
       expired.confirmed && !expired.reserved && i < unchanged_since_.size();
-  if (!is_observed_holder) return;
+  if (!is_reportable_holder) return;
 
   const auto wait_started_at = std::max(unchanged_since_[i], contended_since(lock_));
   warn_of_dead_holder(lock_, expired, Clock::now() - wait_started_at);
 }
 
-std::optional<Record> ExpiredEntries::choose_pruned_rewrite(const Record& found,
-                                                            std::uint64_t cas_id) {
+std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& found,
+                                                                 std::uint64_t cas_id) {
   const bool prefers_rewrite = expired_.size() > max_removals_per_append ||
                                !inactive_waiters_.empty() || found.needs_compaction();
   const bool should_rewrite =
-      (prefers_rewrite || appended_at_cas_id_ == cas_id) && !was_last_removal_rewrite_;
+      (prefers_rewrite || cas_id_before_last_removal_ == cas_id) && !was_last_removal_rewrite_;
   was_last_removal_rewrite_ = should_rewrite;
   if (!should_rewrite) {
-    appended_at_cas_id_ = cas_id;
+    cas_id_before_last_removal_ = cas_id;
     return std::nullopt;
   }
   Record rest = found;
@@ -172,7 +179,7 @@ std::optional<Record> ExpiredEntries::choose_pruned_rewrite(const Record& found,
   return rest;
 }
 
-std::string ExpiredEntries::removals() const {
+std::string ExpiredEntries::removal_log_ops() const {
   std::string log_ops;
   for (std::size_t at = 0; at < std::min(max_removals_per_append, expired_.size()); ++at) {
     append_removal_op(log_ops, expired_[at].first, expired_[at].second);
@@ -180,10 +187,10 @@ std::string ExpiredEntries::removals() const {
   return log_ops;
 }
 
-/// Shortening the expiry time is safe. A holder that has not acknowledged its grant relies on a
-/// lease of at most `confirmation_grace`, which began before `record` was read and so ends before
-/// the new time. An acknowledgment that arrives before our `cas` makes the `cas` fail, and one that
-/// arrives later sets a new expiry time.
+/// This cannot cut a live holder's lease short. Until a holder acknowledges that it got the lock,
+/// it relies on a lease of at most `confirmation_grace` (2 s). That lease began before `record` was
+/// read, so it ends before the expiry time that we write. If the holder acknowledges before our
+/// `cas`, the `cas` fails. If it acknowledges afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
   const std::int64_t end = server.clock().end_of(confirmation_grace);
   bool is_shortened = false;

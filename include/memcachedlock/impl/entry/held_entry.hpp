@@ -39,7 +39,8 @@ struct Granted {
   /// Identifies the run of the memcached process, so it changes when the server restarts.
   std::uint64_t incarnation = 0;
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
-  /// When the lease began. For a notified waiter, this is the time of its last poll.
+  /// When the lease began. A waiter that learned of its grant from a notification does not know the
+  /// exact time, so it conservatively uses the time of its last poll.
   Clock::time_point started{};
   /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has acknowledged
   /// the grant in memcached.
@@ -70,15 +71,15 @@ struct Granted {
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether the lock was acquired with a provisional lease (a short initial lease, see
-  /// spec/renewal_policy.hpp) and the lease has now expired without a renewal. A waiter may then
-  /// have removed the entry.
+  /// Whether the lock was acquired with a provisional lease (a short initial lease that is renewed
+  /// in the background, see spec/renewal_policy.hpp) and that lease has expired. If so, a waiter
+  /// may have removed our entry.
   [[nodiscard]] bool has_provisional_lease_expired() const {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
-  /// Whether a waiter has notified us.
+  /// Whether another client has sent us a datagram to say that it is waiting for the lock.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.
@@ -86,21 +87,23 @@ struct HeldEntry {
   /// Whether the lock may be released without waiting for the response, which requires that we know
   /// of no other holder or waiter.
   [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
-  /// Like release(), but does not wait for the response. A background thread checks shortly
-  /// afterward that the entry is gone. Returns false if other clients may be waiting or the removal
-  /// cannot be sent. If all connections are in use, this function does wait for one shared round
-  /// trip, and may throw like release().
+  /// Releases the lock without waiting for the server's response. A background thread checks
+  /// shortly afterward that the entry is gone. Returns false, so that the caller must use
+  /// release(), if other clients may be waiting or the removal cannot be sent. If all connections
+  /// are in use, the removal is batched with other threads' requests, so this function does wait,
+  /// and may throw like release().
   ///
-  /// unlock() also waits for the response with the binary protocol, during a server list change,
-  /// and with `at_least`. It waits after a hold of 5 ms or more as well, if waiters cannot notify
-  /// this process or the lock is not exclusive.
+  /// unlock() also has to wait for the response with the binary protocol, during a server list
+  /// change, and with a minimum hold time (`at_least`). The same applies if the lock was held for 5
+  /// ms or more and waiters could have arrived unnoticed (see can_detect_waiters()).
   [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
   /// Removes the entry, or schedules a background removal if the server does not respond.
   void remove_now() noexcept;
   /// Removes the entry in the background, because it is not needed any more. A second call does
   /// nothing.
   void remove_async() noexcept;
-  /// Records how long the lock was held in KeyStats, which waiters use to estimate their wait.
+  /// Adds the duration of this hold to the key's statistics, from which waiters estimate how long
+  /// they will wait.
   void note_hold() const;
 
   FencingToken fence;  ///< must not change once the entry is shared with other threads
@@ -109,6 +112,7 @@ struct HeldEntry {
   const HomeServer home;
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
+  /// Cleared when the entry is handed to another thread or scheduled for removal.
   std::atomic<bool> is_needed{true};
   /// Whether the lock should be restored after a restart or flush of the server. A reentrant
   /// acquire may enable this.
@@ -129,15 +133,17 @@ struct HeldEntry {
   /// Identifies the period between restarts or flushes of the server in which the entry was last
   /// seen.
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
-  /// After the lock was restored following a restart or flush, identifies the run of memcached that
-  /// stored the entry before. It is 0 at other times, and again after the next renewal.
+  /// Identifies the memcached process that stored the entry before a restart or flush. It is set
+  /// when the lock is restored and cleared by the next renewal, and is 0 otherwise.
   std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
   /// Whether the entry was written again after a restart or flush.
   bool was_rewritten_after_restart MCL_GUARDED_BY(mutex) = false;
-  bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
+  /// Whether another client has told us that it is waiting for the lock.
+  bool was_notified_of_waiter MCL_GUARDED_BY(mutex) = false;
 
  private:
-  /// Whether the hold is so short that a waiter's notification may still be on its way.
+  /// Whether the lock was acquired so recently (under 5 ms ago) that a waiter's datagram might not
+  /// have reached us yet.
   [[nodiscard]] bool is_short_hold() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };

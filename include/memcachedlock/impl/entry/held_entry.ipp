@@ -5,9 +5,9 @@
 // appends a log operation that removes only its own entry.
 //
 // Either request may arrive after the lease has expired and another client has acquired the key.
-// That client's record has a different CAS id and no entry with this ID, so a late release cannot
-// release another client's lock. CAS ids do repeat after a restart, but Connection::is_cas_valid()
-// keeps an old id from being sent to a restarted server.
+// That client's record has a different CAS id and no entry with our acquisition id, so a late
+// release cannot release another client's lock. CAS ids do repeat after a restart, but
+// Connection::is_cas_valid() keeps an old id from being sent to a restarted server.
 //
 // release() calls remove_entry() (entry/removal.ipp) and waits for the response. send_release()
 // sends both the deletion and the append without waiting. If all connections are in use, it sends
@@ -41,40 +41,42 @@ bool update_cached_record(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIR
 /// Implements release_together() for entries whose mutexes are held. The records are read before
 /// the removal, because afterward a missing record would not show whether the lock was released or
 /// had already been lost.
-void remove_together(std::span<HeldEntry* const> entries,
-                     std::span<std::optional<Release>> outcomes) {
+void release_together_locked(std::span<HeldEntry* const> entries,
+                             std::span<std::optional<Release>> outcomes) {
   assert(!entries.empty() && outcomes.size() >= entries.size());
   Server& server = entries.front()->lock.server();
   std::vector<Server::Write> reads;
   reads.reserve(entries.size());
   for (const HeldEntry* entry : entries) reads.push_back({.key = &entry->lock->key});
-  const std::vector<Snapshot> before = server.write_and_read_all(reads);
+  const std::vector<Snapshot> snapshots_before = server.write_and_read_all(reads);
 
   std::vector<Server::Write> removals;
-  std::vector<std::size_t> removed;  // the index in `entries` of each removal
+  std::vector<std::size_t> removed_indexes;  // the index in `entries` of each removal
   for (std::size_t i = 0; i < entries.size(); ++i) {
     HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
-    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(before[i])) continue;
-    if (!update_cached_record(entry, before[i])) {
+    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(snapshots_before[i]))
+      continue;
+    if (!update_cached_record(entry, snapshots_before[i])) {
       outcomes[i] = Release::lost;
     } else if (entry.is_alone()) {
       removals.push_back(
           {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
-      removed.push_back(i);
+      removed_indexes.push_back(i);
     }
   }
   if (removals.empty()) return;
 
   // If an entry survives its deletion, a waiter has joined the record in the meantime, and the
   // caller must release that entry individually.
-  const std::vector<Snapshot> after = server.write_and_read_all(removals);
-  for (std::size_t i = 0; i < removed.size(); ++i) {
-    HeldEntry& entry = *entries[removed[i]];
+  const std::vector<Snapshot> snapshots_after = server.write_and_read_all(removals);
+  for (std::size_t i = 0; i < removed_indexes.size(); ++i) {
+    HeldEntry& entry = *entries[removed_indexes[i]];
     entry.mutex.assert_held();
-    if (update_cached_record(entry, after[i]) || !entry.cache_generation.is_proven_by(after[i]))
+    if (update_cached_record(entry, snapshots_after[i]) ||
+        !entry.cache_generation.is_proven_by(snapshots_after[i]))
       continue;
-    outcomes[removed[i]] = Release::released;
+    outcomes[removed_indexes[i]] = Release::released;
   }
 }
 
@@ -90,9 +92,10 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      // Restoring a lock after a restart is safe only if new acquires wait for earlier holders (the
-      // restart guard). New acquires of a majority lock always do, so each of its per-server locks
-      // may be restored even if it was itself acquired without the guard.
+      // Restoring a lock after a server restart is safe only if other clients cannot acquire it in
+      // the meantime, which the restart guard ensures. A majority lock as a whole is always
+      // guarded, so its lock on each server may be restored even if that lock has the guard turned
+      // off.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
@@ -112,23 +115,23 @@ Release HeldEntry::release() {
   // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
   // append a removal operation right away. The exception is an expired lease: the item may belong
   // to another application by now, and an append would corrupt it, so the deletion is tried first.
-  const bool expects_others = has_waiter() && Clock::now() < until.load();
+  const bool should_remove_by_append = has_waiter() && Clock::now() < until.load();
 
-  // A deletion that reports its result needs a connection to itself. While all connections are in
-  // use, delete the item in a request that is batched with those of other threads instead.
-  if (!expects_others && is_alone() && lock.server().is_busy()) {
+  // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
+  // waiting for one by deleting the item in a request that is batched with those of other threads.
+  if (!should_remove_by_append && is_alone() && lock.server().is_busy()) {
     std::optional<Release> outcome;
     HeldEntry* const self = this;
-    remove_together({&self, 1}, {&outcome, 1});
+    release_together_locked({&self, 1}, {&outcome, 1});
     if (outcome) return *outcome;
   }
 
-  // If our entry turns out to be missing, remove_entry() may assume that its own request removed
-  // it, unless the server was restarted or flushed. That assumption is wrong if our lease has
-  // lapsed, because a waiter may have removed the entry. Passing an empty CacheGeneration makes it
-  // report the lock as lost.
+  // If remove_entry() cannot tell who removed our entry, it reports a normal release, provided that
+  // the last argument shows no restart or flush of the server. But after our lease has expired, a
+  // waiter may have removed the entry. In that case pass an empty value, so that the lock is
+  // reported as lost.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                      expects_others ? RemoveBy::append : RemoveBy::deletion_first,
+                      should_remove_by_append ? RemoveBy::append : RemoveBy::deletion_first,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
 }
 
@@ -140,9 +143,9 @@ bool HeldEntry::send_release() {
   // that an operator has forcibly released the lock.
   Server& server = lock.server();
   if (server.is_busy()) {
-    const Snapshot found =
+    const Snapshot snapshot =
         server.write_and_read({.key = &lock->key, .command = Server::Command::remove, .cas = cas});
-    return !update_cached_record(*this, found);
+    return !update_cached_record(*this, snapshot);
   }
 
   // The removal may be lost in transit, which would leave the key locked until the lease expires.
@@ -176,14 +179,14 @@ bool HeldEntry::is_short_hold() const {
 }
 
 bool HeldEntry::has_waiter() {
-  expects_waiter =
-      expects_waiter || lock.server().notifier().socket().take_waiter_notice(acquisition_id);
-  return expects_waiter;
+  was_notified_of_waiter = was_notified_of_waiter ||
+                           lock.server().notifier().socket().take_waiter_notice(acquisition_id);
+  return was_notified_of_waiter;
 }
 
-/// Returns whether has_waiter() can be relied on. A short hold is always assumed to have no unknown
-/// waiters. A longer one must be exclusive and reachable by notifications, because clients that
-/// share a lock join the record without notifying us.
+/// Returns whether we may assume that nobody is waiting unless a waiter has sent us a datagram. We
+/// assume so if the lock was held only briefly. Otherwise we must be able to receive datagrams, and
+/// the lock must be exclusive, because other holders of a shared lock send none.
 bool HeldEntry::can_detect_waiters() const {
   if (is_short_hold()) return true;
   if (lock->capacity != exclusive) return false;
@@ -219,7 +222,7 @@ void HeldEntry::note_hold() const {
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) {
   const LockedEntries locked(entries);
-  remove_together(entries, outcomes);
+  release_together_locked(entries, outcomes);
 }
 
 // Members of Granted

@@ -22,7 +22,8 @@ class HomeServer {
       : server_(&server), metadata_(std::move(metadata)) {}
 
   [[nodiscard]] const ServerMetadata& metadata() const noexcept { return *metadata_; }
-  /// Whether `server` is this server, under its name in the client or in either server list.
+  /// Whether `server` refers to this server. A server can have different names in the client's
+  /// configuration and in the old and new server lists, so all three are compared.
   [[nodiscard]] bool is(const Server& server) const {
     return &server == server_ || server.name() == server_->name() ||
            server.name() == metadata_->list.self ||
@@ -34,8 +35,9 @@ class HomeServer {
   std::shared_ptr<const ServerMetadata> metadata_;
 };
 
-/// The fencing token that a named owner got at the first of the two servers that store its key
-/// during a server list change. The owner keeps this token at the second server.
+/// During a server list change, a key is locked at two servers. If several processes share one
+/// owner name, the fencing token that they got at the first server is carried over to the second,
+/// so that they all keep using the same token.
 struct InheritedToken {
   FencingToken token{};
   Clock::time_point until{};  ///< when the lease at the first server ends
@@ -48,11 +50,12 @@ class HomeServers {
  public:
   explicit HomeServers(const RoutedLock& lock) : lock_(lock) {}
 
-  /// Declares that the owner already holds the key at `first` and is now acquiring it at this
-  /// server. `floor` is the minimum fencing epoch for a token issued here. If `fence` has no token,
-  /// the owner gets a new one here.
-  void set_first_server(HomeServer first, std::uint64_t floor, InheritedToken fence);
-  [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
+  /// During a server list change, records that the key is already held at `first`, so this server
+  /// is the second of its two servers. `floor` is the minimum fencing epoch for a token issued
+  /// here. `inherited_token` is the token to carry over from `first`, or empty if a new token is to
+  /// be issued.
+  void set_first_server(HomeServer first, std::uint64_t floor, InheritedToken inherited_token);
+  [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_server_; }
   /// Whether this server is the same memcached instance as the server at which the key is already
   /// held. `server_metadata` is this server's metadata.
   [[nodiscard]] bool is_same_as_first_server(
@@ -62,7 +65,7 @@ class HomeServers {
   [[nodiscard]] bool needs_other_server(const VersionedMetadata& server_metadata) const;
   /// For a key that is already held at another server, whether the server list has changed again so
   /// that these two servers are no longer the right pair.
-  [[nodiscard]] bool is_second_server_outdated(const VersionedMetadata& server_metadata) const;
+  [[nodiscard]] bool is_server_pair_outdated(const VersionedMetadata& server_metadata) const;
   [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
   /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
   /// so that tokens from the key's new server are higher than all tokens from its old one.
@@ -71,14 +74,15 @@ class HomeServers {
   /// lease there is still valid, or else `local_token`. Once that lease has expired, another client
   /// may have held the lock with a higher token.
   [[nodiscard]] FencingToken inherited_token_or(FencingToken local_token) const {
-    return fence_.token && Clock::now() < fence_.until ? fence_.token : local_token;
+    return inherited_token_.token && Clock::now() < inherited_token_.until ? inherited_token_.token
+                                                                           : local_token;
   }
 
  private:
   const RoutedLock& lock_;
-  std::optional<HomeServer> first_;
-  std::uint64_t floor_ = 0;
-  InheritedToken fence_;
+  std::optional<HomeServer> first_server_;
+  std::uint64_t min_fencing_epoch_ = 0;
+  InheritedToken inherited_token_;
 };
 
 }  // namespace memcachedlock::detail

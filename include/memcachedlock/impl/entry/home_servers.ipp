@@ -4,16 +4,17 @@
 
 namespace memcachedlock::detail {
 
-void HomeServers::set_first_server(HomeServer first, std::uint64_t floor, InheritedToken fence) {
-  first_ = std::move(first);
-  floor_ = floor;
-  fence_ = fence;
+void HomeServers::set_first_server(HomeServer first, std::uint64_t floor,
+                                   InheritedToken inherited_token) {
+  first_server_ = std::move(first);
+  min_fencing_epoch_ = floor;
+  inherited_token_ = inherited_token;
 }
 
 bool HomeServers::is_same_as_first_server(
     const std::optional<VersionedMetadata>& server_metadata) const {
-  return first_ && server_metadata && server_metadata->parsed &&
-         server_metadata->parsed->id == first_->metadata().id;
+  return first_server_ && server_metadata && server_metadata->parsed &&
+         server_metadata->parsed->id == first_server_->metadata().id;
 }
 
 Placement HomeServers::placement(const ServerMetadata& metadata) const {
@@ -21,25 +22,27 @@ Placement HomeServers::placement(const ServerMetadata& metadata) const {
 }
 
 bool HomeServers::needs_other_server(const VersionedMetadata& server_metadata) const {
-  if (!server_metadata.parsed || !server_metadata.parsed->confirmed || first_) return false;
+  if (!server_metadata.parsed || !server_metadata.parsed->confirmed || first_server_) return false;
   return !placement(*server_metadata.parsed).is_only_this_server();
 }
 
-bool HomeServers::is_second_server_outdated(const VersionedMetadata& server_metadata) const {
-  if (!first_ || !server_metadata.parsed || !server_metadata.parsed->confirmed) return false;
+bool HomeServers::is_server_pair_outdated(const VersionedMetadata& server_metadata) const {
+  if (!first_server_ || !server_metadata.parsed || !server_metadata.parsed->confirmed) return false;
   const Placement placement = this->placement(*server_metadata.parsed);
-  // Another server list change has begun, and it moves the key away from this server. Fencing
-  // tokens must now come from the key's next server.
+  // Another server list change has begun, and it moves the key away from this server. This server
+  // then no longer qualifies as the second server, because fencing tokens must come from the key's
+  // newest server.
   if (placement.includes_this_server && placement.next_home != nullptr) return true;
-  const auto is_missing = [&](const Server* server) {
-    return server != nullptr && !first_->is(*server);
+  const auto is_required_but_not_held = [&](const Server* server) {
+    return server != nullptr && !first_server_->is(*server);
   };
-  return is_missing(placement.current_home) || is_missing(placement.next_home);
+  return is_required_but_not_held(placement.current_home) ||
+         is_required_but_not_held(placement.next_home);
 }
 
 std::uint64_t HomeServers::fencing_epoch(const Admission& now) const {
-  if (!first_) return now.fencing_epoch;
-  std::uint64_t floor = floor_;
+  if (!first_server_) return now.fencing_epoch;
+  std::uint64_t floor = min_fencing_epoch_;
   if (now.metadata->next) {
     const Placement placement = this->placement(*now.metadata);
     if (placement.includes_this_server && placement.current_home != nullptr)

@@ -11,50 +11,56 @@
 
 namespace memcachedlock::detail {
 
-/// Whether the owner holds the lock in another mode, so that it would wait for itself.
-inline bool would_wait_for_itself(const Record& found, const LockRequest& lock_request) {
+/// Whether the request's named owner already holds the lock in another mode (for example, shared
+/// instead of exclusive), so that the request would wait for its own owner.
+inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_request) {
   return lock_request.owner.is_named() &&
-         found.is_held_in_other_mode(lock_request.owner.word(), lock_request.lock->capacity);
+         record.is_held_in_other_mode(lock_request.owner.word(), lock_request.lock->capacity);
 }
 
 /// Whether an acquire may wait for the holders of a record. It may not if:
 /// - both allow several holders, but differ in mode or in the number of slots;
 /// - only one of them uses a MajorityLock; or
 /// - the acquire's owner already holds the lock in another mode and would wait for itself.
-[[nodiscard]] inline bool is_mode_compatible(const Record& found, const LockRequest& lock_request) {
-  if (found.entries.empty() || !found.entries.front().confirmed) return true;
-  if (found.entries.front().needs_majority() != lock_request.lock->options.majority) return false;
-  const Capacity theirs = found.entries.front().capacity;
-  const Capacity ours = lock_request.lock->capacity;
-  return !would_wait_for_itself(found, lock_request) &&
-         (theirs == exclusive || ours == exclusive || theirs == ours);
+[[nodiscard]] inline bool is_mode_compatible(const Record& record,
+                                             const LockRequest& lock_request) {
+  if (record.entries.empty() || !record.entries.front().confirmed) return true;
+  if (record.entries.front().needs_majority() != lock_request.lock->options.majority) return false;
+  const Capacity holder_capacity = record.entries.front().capacity;
+  const Capacity requested_capacity = lock_request.lock->capacity;
+  return !would_wait_for_itself(record, lock_request) &&
+         (holder_capacity == exclusive || requested_capacity == exclusive ||
+          holder_capacity == requested_capacity);
 }
 
 /// Throws the error of an acquire that may not wait: WouldDeadlock or SlotsDiffer.
-[[noreturn]] inline void raise_mode_conflict(const Record& found, const LockRequest& lock_request) {
-  assert(!is_mode_compatible(found, lock_request));
-  const Capacity theirs = found.entries.front().capacity;
-  const Capacity ours = lock_request.lock->capacity;
+[[noreturn]] inline void raise_mode_conflict(const Record& record,
+                                             const LockRequest& lock_request) {
+  assert(!is_mode_compatible(record, lock_request));
+  const Capacity holder_capacity = record.entries.front().capacity;
+  const Capacity requested_capacity = lock_request.lock->capacity;
   const std::string& key = lock_request.lock->key.text();
   const std::string& server = lock_request.lock.server().name();
-  if (would_wait_for_itself(found, lock_request)) {
-    throw WouldDeadlock(fmt::format("\"{}\" at {} is already held {} by this named owner, so "
-                                    "acquiring it {} would wait for itself; release it first",
-                                    key, server, mode_text(theirs), mode_text(ours)),
-                        key, server);
+  if (would_wait_for_itself(record, lock_request)) {
+    throw WouldDeadlock(
+        fmt::format("\"{}\" at {} is already held {} by this named owner, so "
+                    "acquiring it {} would wait for itself; release it first",
+                    key, server, mode_text(holder_capacity), mode_text(requested_capacity)),
+        key, server);
   }
-  if (found.entries.front().needs_majority() != lock_request.lock->options.majority) {
+  if (record.entries.front().needs_majority() != lock_request.lock->options.majority) {
     throw SlotsDiffer(
         fmt::format("\"{}\" at {} is requested by a {}, but held by a {}; all users of a key must "
                     "set the same LockOptions::majority",
                     key, server, lock_request.lock->options.majority ? "MajorityLock" : "Lock",
                     lock_request.lock->options.majority ? "Lock" : "MajorityLock"),
-        slots_of(ours), slots_of(theirs), key, server);
+        slots_of(requested_capacity), slots_of(holder_capacity), key, server);
   }
-  throw SlotsDiffer(fmt::format("\"{}\" at {} is held {}, but requested {}; all users of a key "
-                                "must set the same LockOptions::slots",
-                                key, server, mode_text(theirs), mode_text(ours)),
-                    slots_of(ours), slots_of(theirs), key, server);
+  throw SlotsDiffer(
+      fmt::format("\"{}\" at {} is held {}, but requested {}; all users of a key "
+                  "must set the same LockOptions::slots",
+                  key, server, mode_text(holder_capacity), mode_text(requested_capacity)),
+      slots_of(requested_capacity), slots_of(holder_capacity), key, server);
 }
 
 }  // namespace memcachedlock::detail

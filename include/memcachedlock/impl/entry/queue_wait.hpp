@@ -16,33 +16,35 @@
 
 namespace memcachedlock::detail {
 
-/// The state of one waiter in a lock's queue in memcached. It tracks how long the waiter's entry is
-/// safe from removal by other clients. That time limits how long a notified waiter may use the lock
-/// before it acknowledges the grant.
+/// The state of one waiter in a lock's queue in memcached. It tracks until when other clients will
+/// not remove the waiter's entry. A waiter that is notified that it got the lock may use the lock
+/// without first contacting memcached, but never beyond that time.
 ///
 /// Used by one thread at a time.
 class QueueWait {
  public:
-  /// `wake` is called when a grant notification arrives. It may run on any thread and must not
-  /// block.
+  /// `wake` is called when this waiter is notified that it has got the lock. The callback may run
+  /// on any thread and must not block.
   QueueWait(const RoutedLock& lock, std::function<void()> wake);
 
   /// Starts a wait and returns how long the queue entry should stay valid. Call this before writing
   /// the entry, because the notification may arrive before the response. `enqueued_at` is the
-  /// current time, and is omitted if the entry was adopted.
+  /// current time, and is omitted if we take over an entry that another thread queued earlier.
   std::chrono::milliseconds begin(const std::string& acquisition_id,
                                   Clock::time_point enqueued_at = {});
-  /// Ignores later notifications.
+  /// Ends the wait, so that any later notification of a grant is ignored.
   void end() noexcept { pending_grant_.reset(); }
   /// Returns how long the queue entry stays valid after its last write.
-  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_; }
+  [[nodiscard]] std::chrono::milliseconds entry_lifetime() const noexcept {
+    return entry_lifetime_;
+  }
   /// Call this before refreshing the queue entry. Returns how long the refreshed entry should stay
   /// valid.
-  [[nodiscard]] std::chrono::milliseconds lengthen_for_refresh();
+  [[nodiscard]] std::chrono::milliseconds raise_lifetime_for_refresh();
 
-  /// Records a poll in which `found` showed our entry still waiting.
-  void note(const Record& found, const Entry& our_entry, const Response& response,
-            const EntryWriter::LastWrite& written);
+  /// Records a poll in which `record` showed our entry still waiting.
+  void record_poll(const Record& record, const Entry& our_entry, const Response& response,
+                   const EntryWriter::LastWrite& last_write);
   [[nodiscard]] bool has_polled() const noexcept {
     return last_poll_sent_at_ != Clock::time_point{};
   }
@@ -53,18 +55,19 @@ class QueueWait {
   [[nodiscard]] std::optional<GrantNotice> take_grant();
   /// Records that the acquire has learned of its grant. Returns true only on the first call of a
   /// wait.
-  [[nodiscard]] bool note_grant_known() noexcept { return !std::exchange(knows_of_grant_, true); }
+  [[nodiscard]] bool mark_grant_seen() noexcept { return !std::exchange(has_seen_grant_, true); }
   /// The short lease that a notified waiter has without sending a request. It counts from the
   /// waiter's last poll, because the lock was granted after that poll.
-  struct Lease {
+  struct UnacknowledgedLease {
     Clock::time_point started{};
     std::chrono::milliseconds length{0};
     Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
   };
-  /// Returns the short lease that `grant` provides. Returns nothing if the waiter must first
-  /// acknowledge the grant in memcached, for example because less than half of that lease remains
-  /// or the server metadata may have changed.
-  [[nodiscard]] std::optional<Lease> lease_from_notification(
+  /// Returns the short lease (2 s at most) on which the waiter can rely after the notification
+  /// `grant`, without sending a request. Returns nothing if the waiter must first acknowledge the
+  /// grant in memcached, for example because less than half of that lease remains or the server
+  /// metadata may have changed.
+  [[nodiscard]] std::optional<UnacknowledgedLease> lease_from_notification(
       const GrantNotice& grant, const Entry& our_entry,
       std::chrono::milliseconds requested_lease) const;
   /// Returns the server metadata as it was first read during this wait.
@@ -82,10 +85,11 @@ class QueueWait {
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;
-  bool item_outlives_grace_period_ =
-      false;  // the item outlives the last poll by `confirmation_grace` or more
-  bool knows_of_grant_ = false;
-  std::chrono::milliseconds length_{0};
+  // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our last
+  // poll, which is the longest that we may use the lock without acknowledging the grant.
+  bool item_outlives_grace_period_ = false;
+  bool has_seen_grant_ = false;
+  std::chrono::milliseconds entry_lifetime_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -11,10 +11,10 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. The
-// second is longer because each refresh costs a request.
-constexpr milliseconds min_wait{2'000};
-constexpr milliseconds min_refreshed_wait{10'000};
+// The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. A
+// refresh grants more time so that a long wait needs few of them, since each costs a request.
+constexpr milliseconds min_initial_entry_lifetime{2'000};
+constexpr milliseconds min_refreshed_entry_lifetime{10'000};
 
 }  // namespace
 
@@ -26,27 +26,27 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   last_poll_sent_at_ = until_ = {};
   metadata_.reset();
   incarnation_ = 0;
-  has_notify_address_ = item_outlives_grace_period_ = knows_of_grant_ = false;
-  length_ = std::max(lock_->options.timeout, min_wait);
+  has_notify_address_ = item_outlives_grace_period_ = has_seen_grant_ = false;
+  entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
-  return length_;
+  return entry_lifetime_;
 }
 
-milliseconds QueueWait::lengthen_for_refresh() {
-  length_ = std::max(lock_->options.timeout, min_refreshed_wait);
-  return length_;
+milliseconds QueueWait::raise_lifetime_for_refresh() {
+  entry_lifetime_ = std::max(lock_->options.timeout, min_refreshed_entry_lifetime);
+  return entry_lifetime_;
 }
 
-void QueueWait::note(const Record& found, const Entry& our_entry, const Response& response,
-                     const EntryWriter::LastWrite& written) {
+void QueueWait::record_poll(const Record& record, const Entry& our_entry, const Response& response,
+                            const EntryWriter::LastWrite& last_write) {
   last_poll_sent_at_ = response.sent_at;
   item_outlives_grace_period_ =
-      found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(confirmation_grace);
+      record.expiry != 0 && record.expiry >= lock_.server().clock().end_of(confirmation_grace);
   has_notify_address_ = our_entry.notify_address != "-";
   if (our_entry.end == 0) {
     until_ = Clock::time_point::max();
-  } else if (our_entry.end >= written.end && our_entry.count >= written.count) {
-    until_ = written.started + length_;
+  } else if (our_entry.end >= last_write.end && our_entry.count >= last_write.count) {
+    until_ = last_write.started + entry_lifetime_;
   }
   if (!response.snapshot.includes_metadata || metadata_) return;
   metadata_ = response.snapshot.metadata;
@@ -61,7 +61,7 @@ std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::Lease> QueueWait::lease_from_notification(
+std::optional<QueueWait::UnacknowledgedLease> QueueWait::lease_from_notification(
     const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
   const milliseconds longest = std::min(confirmation_grace, requested_lease);
   // An entry that we took over from another thread still stores that thread's lease duration. If it
@@ -75,11 +75,13 @@ std::optional<QueueWait::Lease> QueueWait::lease_from_notification(
                                 metadata_->cas.id == grant.metadata_cas;
   if (end - Clock::now() < longest / 2 || !item_outlives_grace_period_ || !is_same_metadata)
     return std::nullopt;
-  Lease lease{last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
-  // CAS ids repeat after a restart, so one may be used only on a connection that was opened before
-  // `sent_at`. A connection that is older than our entry proves that the server has not restarted
-  // since. If the record has other entries, use the minimum time, which rules out every connection,
-  // so that our partial copy of the record can never overwrite the real one.
+  UnacknowledgedLease lease{
+      last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
+  // Decide on which connections the notification's CAS id may be used, which are those opened
+  // before `sent_at`. CAS ids repeat after a restart, but a connection that has been open since
+  // before we joined the queue proves that there was none. If the record has other entries, which
+  // the notification omits, allow no connection at all, so that our partial copy can never
+  // overwrite the real record.
   const auto sent_at = grant.alone ? enqueued_at_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;

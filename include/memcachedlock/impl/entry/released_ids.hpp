@@ -14,7 +14,8 @@ void prepare_released_ids();
 /// an id is harmless, because the background thread still removes the entry. Does not allocate.
 void note_released(std::string_view acquisition_id) noexcept;
 
-/// Whether this exact id is remembered. A forked child inherits its parent's ids.
+/// Whether this id was recently passed to note_released(). There are no false positives. A forked
+/// child inherits its parent's ids.
 [[nodiscard]] bool was_released(std::string_view acquisition_id) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -28,9 +28,9 @@ enum class RemoveBy {
 /// is deleted. Otherwise the lock may pass to the next waiter. `record` and `cas` are the caller's
 /// last view of the item, and may be stale.
 ///
-/// If the entry is missing after a request whose effect is unknown, that request is assumed to have
-/// removed it, and the outcome is `released`. The outcome is `lost` instead if the server was
-/// restarted or flushed since `cache_generation` was recorded.
+/// Sometimes the entry is gone, but the response does not show whether our own request removed it.
+/// The outcome is then `released`, unless the server was restarted or flushed since
+/// `cache_generation` was recorded, in which case it is `lost`.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});
@@ -40,7 +40,8 @@ Release remove_entry(Server& server, const Key& key, const std::string& acquisit
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
                           std::uint64_t count);
 
-/// remove_entry() for a record that was just read. Returns nothing if the entry is not in it.
+/// Removes the entry `acquisition_id`, given a `snapshot` of the record that was just read. Returns
+/// nothing if the entry is not in that record.
 std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot);
 

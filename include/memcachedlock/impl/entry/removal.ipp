@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-Snapshot append(Server& server, const Key& key, std::string log_ops) {
+Snapshot append_to_record(Server& server, const Key& key, std::string log_ops) {
   return write_record(
       server, {.key = &key, .command = Server::Command::append, .log_ops = std::move(log_ops)},
       KeyStats::of(key).has_many_holders());
@@ -28,7 +28,7 @@ class EntryRemover {
                Cas cas, const CacheGeneration& cache_generation)
       : server_(server),
         key_(key),
-        id_(acquisition_id),
+        acquisition_id_(acquisition_id),
         record_(record),
         cas_(cas),
         cache_generation_(cache_generation) {}
@@ -38,17 +38,17 @@ class EntryRemover {
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
       if (method == RemoveBy::deletion_first && is_alone()) {
-        const std::uint64_t tried_id = cas_.id;
+        const std::uint64_t attempted_cas_id = cas_.id;
         if (const auto outcome = delete_item()) return *outcome;
 
         // CAS ids repeat after a restart, so one is never sent on a connection that was opened
         // after the id was read. If the deletion keeps failing although the id is unchanged, only
         // such newer connections are available. Fall back to an append, which needs no CAS id.
-        const bool is_cas_id_unusable = cas_.id == tried_id && tries > 1;
+        const bool is_cas_id_unusable = cas_.id == attempted_cas_id && tries > 1;
         if (is_alone() && !is_cas_id_unusable) continue;
       }
 
-      if (const auto outcome = leave_by_append()) return *outcome;
+      if (const auto outcome = remove_by_append()) return *outcome;
       // The append had no effect because the item is full, so rewrite the record instead.
       if (const auto outcome = rewrite_without_entry()) return *outcome;
     }
@@ -57,38 +57,39 @@ class EntryRemover {
 
  private:
   [[nodiscard]] bool is_alone() const {
-    return record_.entries.size() == 1 && record_.includes(id_);
+    return record_.entries.size() == 1 && record_.includes(acquisition_id_);
   }
 
   std::optional<Release> delete_item() {
     const CasResult result = server_.compare_and_delete(key_, cas_);
     if (result == CasResult::done) return Release::released;
-    if (result == CasResult::absent && !may_have_removed_) return Release::lost;
-    if (result == CasResult::unknown) may_have_removed_ = true;
+    if (result == CasResult::absent && !may_have_removed_entry_) return Release::lost;
+    if (result == CasResult::unknown) may_have_removed_entry_ = true;
 
     // The item may belong to another application by now, so read it before appending anything.
-    const Snapshot snapshot = may_have_removed_ ? server_.read(key_) : server_.read_lock(key_);
+    const Snapshot snapshot =
+        may_have_removed_entry_ ? server_.read(key_) : server_.read_lock(key_);
     auto found = parse_record(snapshot.lock);
-    if (!found || !found->includes(id_)) return outcome_if_gone(snapshot);
+    if (!found || !found->includes(acquisition_id_)) return outcome_if_gone(snapshot);
     record_ = *std::move(found);
     cas_ = snapshot.lock->cas;
     return std::nullopt;
   }
 
-  std::optional<Release> leave_by_append() {
-    const Snapshot snapshot = append(server_, key_, leave_ops());
-    auto found = parse_record(snapshot.lock, id_);
+  std::optional<Release> remove_by_append() {
+    const Snapshot snapshot = append_to_record(server_, key_, release_log_ops());
+    auto found = parse_record(snapshot.lock, acquisition_id_);
 
     // If there is no item, other clients may have acquired the lock after our append and deleted
     // the item when they released it. If the item belongs to another application, the lock was
     // already lost.
     if (!found) {
-      if (!snapshot.lock) may_have_removed_ = true;
+      if (!snapshot.lock) may_have_removed_entry_ = true;
       return outcome_if_gone(snapshot);
     }
 
     cas_ = snapshot.lock->cas;
-    if (found->includes(id_)) {
+    if (found->includes(acquisition_id_)) {
       record_ = *std::move(found);
       return std::nullopt;
     }
@@ -98,34 +99,36 @@ class EntryRemover {
     server_.notifier().notify_holders(*found, snapshot);
     clean_up_record(server_, key_, *found, cas_);
 
-    // The log normally shows whether our removal operation found the entry. If the operation is
-    // missing from the log (after a rewrite or a flush) or was sent twice, we only know that it may
-    // have removed the entry.
-    const bool shows_our_op = found->was_present_at_release.has_value();
-    if (shows_our_op && *found->was_present_at_release) return Release::released;
-    if (snapshot.was_resent || !shows_our_op) may_have_removed_ = true;
+    // Decide whether we still held the lock. We did if the log shows that our removal operation
+    // found our entry. We cannot tell if the operation is missing from the log (after a compaction
+    // or a flush), or if it was resent, because its first copy may have removed the entry.
+    const bool log_contains_our_removal = found->was_present_at_release.has_value();
+    if (log_contains_our_removal && *found->was_present_at_release) return Release::released;
+    if (snapshot.was_resent || !log_contains_our_removal) may_have_removed_entry_ = true;
     return outcome_if_gone(snapshot);
   }
 
   /// Returns the log operations that remove the entry. A holder also publishes the lock's typical
   /// hold time, from which waiters derive their polling intervals.
-  [[nodiscard]] std::string leave_ops() const {
+  [[nodiscard]] std::string release_log_ops() const {
     const HoldStatistics hold = KeyStats::of(key_).hold_stats_after_release(record_.hold);
     std::string log_ops;
-    append_leave_op(log_ops, id_);
-    if (record_.holds(id_) && hold.typical.count() != 0) append_hold_stats_op(log_ops, hold);
+    append_leave_op(log_ops, acquisition_id_);
+    if (record_.holds(acquisition_id_) && hold.typical.count() != 0)
+      append_hold_stats_op(log_ops, hold);
     return log_ops;
   }
 
   std::optional<Release> rewrite_without_entry() {
-    Record next = record_;
-    next.remove(id_);
-    if (server_.compare_and_swap(key_, &next, unchanged_lifetime(next), cas_) != CasResult::done)
+    Record record_without_entry = record_;
+    record_without_entry.remove(acquisition_id_);
+    if (server_.compare_and_swap(key_, &record_without_entry,
+                                 unchanged_lifetime(record_without_entry), cas_) != CasResult::done)
       return std::nullopt;
 
-    const Snapshot after = server_.read(key_);
-    if (const auto remaining = parse_record(after.lock))
-      server_.notifier().notify_holders(*remaining, after);
+    const Snapshot snapshot_after = server_.read(key_);
+    if (const auto remaining = parse_record(snapshot_after.lock))
+      server_.notifier().notify_holders(*remaining, snapshot_after);
     return Release::released;
   }
 
@@ -133,17 +136,18 @@ class EntryRemover {
   /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
   /// has most likely removed the entry. An eviction is indistinguishable from that.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_have_removed_ && cache_generation_.continues_in(snapshot) ? Release::released
-                                                                         : Release::lost;
+    return may_have_removed_entry_ && cache_generation_.continues_in(snapshot) ? Release::released
+                                                                               : Release::lost;
   }
 
   Server& server_;
   const Key& key_;
-  const std::string& id_;
+  const std::string& acquisition_id_;
   Record& record_;  // the record as last read; `cas_` is its CAS id
   Cas cas_;
   const CacheGeneration& cache_generation_;
-  bool may_have_removed_ = false;  // a request with an unknown result may have removed the entry
+  bool may_have_removed_entry_ =
+      false;  // a request with an unknown result may have removed the entry
 };
 
 }  // namespace
@@ -157,8 +161,8 @@ void clean_up_record(Server& server, const Key& key, const Record& found, const 
                             .record = is_empty ? nullptr : &compacted,
                             .lifetime = unchanged_lifetime(compacted),
                             .cas = cas};
-  // A direct `cas` is cheaper, but needs a connection to itself. While all connections are in use,
-  // send a request that can be batched with those of other threads instead.
+  // compare_and_swap() is cheaper, but needs exclusive use of a connection. While all connections
+  // are in use, send a request that can be batched with those of other threads instead.
   if (server.is_busy()) return (void)server.write_and_read(write);
   (void)server.compare_and_swap(key, write.record, write.lifetime, cas);
 }
@@ -173,7 +177,7 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
                           std::uint64_t count) {
   std::string log_op;
   append_removal_op(log_op, acquisition_id, count);
-  const Snapshot snapshot = append(server, key, std::move(log_op));
+  const Snapshot snapshot = append_to_record(server, key, std::move(log_op));
   const auto found = parse_record(snapshot.lock);
   if (!found || found->includes(acquisition_id)) return false;
   server.notifier().notify_holders(*found, snapshot);

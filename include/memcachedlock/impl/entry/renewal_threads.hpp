@@ -13,7 +13,8 @@ namespace memcachedlock::detail {
 void prepare_renewal(const RoutedLock& lock);
 /// Like prepare_renewal(), but returns false instead of throwing.
 [[nodiscard]] bool can_renew(const RoutedLock& lock);
-/// Throws Unavailable for a thread that can't be started.
+/// Throws Unavailable to report that the lock was not acquired because the thread that renews its
+/// lease could not be started.
 [[noreturn]] void raise_no_thread(const RoutedLock& lock, const std::system_error& error);
 
 }  // namespace memcachedlock::detail

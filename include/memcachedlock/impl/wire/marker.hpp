@@ -10,7 +10,9 @@
 
 namespace memcachedlock::detail {
 
-/// The item names of the markers, without the client's prefix.
+/// The memcached keys of the markers, without the client's prefix. They record, in this order, that
+/// the server has granted a lock, the longest lease that may predate a restart or flush, and a time
+/// at which the server's metadata was still tentative.
 constexpr std::string_view granted_marker_name = "^granted";
 constexpr std::string_view earlier_marker_name = "^earlier";
 constexpr std::string_view unconfirmed_marker_name = "^doubt";
@@ -19,12 +21,15 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 /// granted a lock since its last restart or flush. `id` is the current ServerMetadata::id.
 [[nodiscard]] std::string granted_marker_entry(std::uint64_t id);
 /// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
-/// the server's metadata had this `id`. Earlier library versions write `1`, which matches any id.
-/// The ids are compared because an append that was delayed past a flush can leave an outdated id.
+/// the server's metadata had this `id`. The item's existence alone does not prove that, because a
+/// write from before a flush may have arrived after it. Earlier library versions store `1` instead
+/// of an id, which matches any id.
 [[nodiscard]] bool granted_marker_matches(std::string_view value, std::uint64_t id);
 
-/// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. The
-/// meaning of the two numbers depends on the marker, and is described in server/markers.hpp.
+/// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. In
+/// `^earlier`, these are the id of the server's metadata and a lease duration in milliseconds. In
+/// `^doubt`, they are the metadata's CAS id and a server time at which that metadata was still
+/// tentative.
 struct MarkerValue {
   std::uint64_t subject = 0;  ///< The id or CAS id of the metadata that the marker refers to.
   std::uint64_t number = 0;
@@ -39,7 +44,8 @@ struct MarkerValue {
 /// id is waiting for.
 [[nodiscard]] std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id);
 
-/// An edge of the wait-for graph, stored as `mcl-wait1 ITEM`.
+/// Records that the holder of one lock is waiting for another lock, which is an edge of the
+/// wait-for graph used for deadlock detection. It is stored as `mcl-wait1 ` followed by `item`.
 struct WaitEdge {
   std::string item;  ///< The item name of the awaited lock's record.
 

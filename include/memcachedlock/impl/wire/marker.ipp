@@ -9,8 +9,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view marker_version = "mcl-note1";
-constexpr std::string_view wait_edge_version = "mcl-wait1";
+constexpr std::string_view marker_format_tag = "mcl-note1";
+constexpr std::string_view wait_edge_format_tag = "mcl-wait1";
 
 }  // namespace
 
@@ -21,27 +21,27 @@ bool granted_marker_matches(std::string_view value, std::uint64_t id) {
 }
 
 std::string MarkerValue::encode() const {
-  return fmt::format("{} {} {}", marker_version, subject, number);
+  return fmt::format("{} {} {}", marker_format_tag, subject, number);
 }
 
 std::optional<MarkerValue> MarkerValue::parse(std::string_view text) {
-  if (next_word(text) != marker_version) return {};
+  if (next_word(text) != marker_format_tag) return {};
   const auto subject = next_number(text);
   const auto number = next_number(text);
   if (!subject || !number || *number > max_unix_seconds || !text.empty()) return {};
   return MarkerValue{*subject, *number};
 }
 
-/// The name contains only a digest, so that listing the server's keys does not reveal the secret
-/// acquisition id.
+/// The item name contains only a hash of the acquisition id, so that listing the server's keys does
+/// not reveal the secret acquisition id.
 std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id) {
   return fmt::format("{}^waits^{}", prefix, to_safe_token(acquisition_id, 0));
 }
 
-std::string WaitEdge::encode() const { return fmt::format("{} {}", wait_edge_version, item); }
+std::string WaitEdge::encode() const { return fmt::format("{} {}", wait_edge_format_tag, item); }
 
 std::optional<WaitEdge> WaitEdge::parse(std::string_view text) {
-  if (next_word(text) != wait_edge_version) return {};
+  if (next_word(text) != wait_edge_format_tag) return {};
   const std::string_view item = next_word(text);
   if (item.empty() || !text.empty()) return {};
   return WaitEdge{std::string(item)};

@@ -10,19 +10,20 @@
 
 namespace memcachedlock::detail {
 
-/// Tells a waiter that it now holds the lock. The notice carries what the sender has just read from
-/// memcached, so that the waiter does not have to read it again.
+/// Tells a waiter that it now holds the lock. The notice carries the lock's state as the sender has
+/// just read it from memcached, which saves the waiter a read.
 struct GrantNotice {
-  std::string record;  ///< An encoded record with only the waiter's own entry.
-  std::uint64_t cas = 0;
+  std::string record;             ///< An encoded record with only the waiter's own entry.
+  std::uint64_t cas = 0;          ///< The CAS id of the lock's item.
   std::uint64_t metadata_id = 0;  ///< ServerMetadata::id, or 0 if the metadata was not read.
   std::uint64_t metadata_cas = 0;
   bool alone = true;         ///< Whether the stored record has no other entries.
   bool by_datagram = false;  ///< Whether the notice came from another process.
 };
 
-/// The datagram that delivers a GrantNotice to the waiter with this acquisition id. Its format is
-/// `mcl-grant1 ID SERVER_ID ITEM_CAS CAS alone|others RECORD`.
+/// The datagram that delivers a GrantNotice to the waiter with this acquisition id. It consists of
+/// these space-separated fields: `mcl-grant1`, the acquisition id, and then the notice's
+/// `metadata_id`, `metadata_cas`, `cas`, the word `alone` or `alone_or_others`, and `record`.
 struct GrantMessage {
   /// The maximum datagram size in bytes, chosen to avoid IP fragmentation.
   static constexpr std::size_t max_size = 1'200;
@@ -32,19 +33,21 @@ struct GrantMessage {
 
   [[nodiscard]] static std::string encode(std::string_view acquisition_id,
                                           const GrantNotice& grant);
-  /// Parses a datagram. Returns nothing unless its acquisition id begins with `process`, the secret
-  /// random id of this process. Any host can send a datagram, so that prefix is compared first, and
-  /// in constant time so that the timing does not reveal it.
+  /// Parses a datagram. Returns nothing unless its acquisition id begins with `process_secret`, the
+  /// secret random id of this process. Any host can send a datagram, so that prefix is compared
+  /// first, and in constant time so that the timing does not reveal it.
   [[nodiscard]] static std::optional<GrantMessage> decode(std::string_view text,
-                                                          std::string_view process);
+                                                          std::string_view process_secret);
 };
 
-/// `mcl-queue1 ID`: notifies the holder with this acquisition id that a client waits.
+/// The datagram that tells a holder that another client has started to wait for its lock. It
+/// consists of `mcl-queue1 ` and the holder's acquisition id.
 struct WaiterArrivedMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
-  /// Returns the acquisition id after the same checks as in GrantMessage::decode().
+  /// Returns the acquisition id in the datagram, or nothing unless that id begins with
+  /// `process_secret`, the secret random id of this process.
   [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,
-                                                              std::string_view process);
+                                                              std::string_view process_secret);
 };
 
 }  // namespace memcachedlock::detail

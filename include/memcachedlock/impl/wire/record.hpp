@@ -41,7 +41,7 @@ namespace memcachedlock::detail {
 struct HoldStatistics {
   std::chrono::microseconds typical{0};    ///< The typical hold time, or 0 if unknown.
   std::chrono::microseconds deviation{0};  ///< The mean deviation from `typical`, or 0 if unknown.
-  std::uint64_t releases = 0;              ///< Counted since the item was created.
+  std::uint64_t releases = 0;  ///< The number of releases since the lock's item was created.
   static constexpr std::chrono::microseconds longest = std::chrono::hours(1);
 
   friend bool operator==(const HoldStatistics&, const HoldStatistics&) = default;
@@ -63,8 +63,8 @@ constexpr std::size_t max_record_entries = 1'000;
   return capacity == unlimited ? 0 : static_cast<int>(capacity);
 }
 
-/// The character that marks an entry as belonging to a MajorityLock. It is appended to the host,
-/// process and thread in Entry::who.
+/// The character that marks an entry as belonging to a MajorityLock. It follows the thread in
+/// Entry::who, as in `OWNER@HOST:PID:THREAD!`.
 constexpr char majority_flag = '!';
 
 /// A holder or a waiter, encoded as
@@ -75,17 +75,19 @@ template <class Text>
 struct BasicEntry {
   Text acquisition_id;
   Capacity capacity = exclusive;
-  /// LEASE_MS: the lease duration. If is_bounded(), waiters remove a holder that has not renewed
-  /// its lease for this long.
+  /// LEASE_MS: the lease duration. Waiters remove a holder that has not renewed its lease for this
+  /// long, unless the entry says that its current lease may be longer (see is_bounded()).
   std::chrono::milliseconds lease{0};
   /// END: when the lease or the wait expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t end = 0;
-  /// COUNT: a version number, which other clients watch to see that the entry is alive. It is
-  /// incremented when the entry is renewed, acknowledges that it got the lock, or is reserved.
+  /// COUNT: the entry's version number. It is incremented when the entry's client renews its lease
+  /// or wait, acknowledges that it got the lock, or turns the lock into a reservation. A change
+  /// therefore shows other clients that this client is alive.
   std::uint64_t count = 0;
   /// SINCE_MS: the Unix time at which the entry began to wait or to hold, or 0 if unknown.
   std::chrono::milliseconds since{0};
-  /// Where to send notifications. See NotificationSocket::address().
+  /// The UDP address at which this client receives notifications, or `-` if it has none. See
+  /// NotificationSocket::address().
   Text notify_address = "-";
   /// Identifies the client as `OWNER@HOST:PID:THREAD`. OWNER is the encoded name of an owner that
   /// several processes share (OwnerId::word()), or `-` if the owner has no name.
@@ -95,8 +97,9 @@ struct BasicEntry {
   bool confirmed = false;
   /// Whether the lock is reserved for the entry's owner, which is not currently using it.
   bool reserved = false;
-  /// The fencing token that all processes of a named owner share. It is {0, 0} if the owner has no
-  /// name, unless the token was stored so that inspect() can show it.
+  /// The holder's fencing token, or {0, 0} if the record does not store it. It is stored when
+  /// several processes hold the lock under one owner name and must agree on a token, or so that
+  /// inspect() can show it.
   FencingToken fence{};
   /// Whether the entry's last write promised a lease no longer than `lease` (see is_bounded()). The
   /// flag is encoded as a leading zero in the expiry time.
@@ -108,8 +111,9 @@ struct BasicEntry {
   /// B sees A's `count` unchanged for 1 s, B removes A. If A extends its lease to an hour, it
   /// clears `has_bounded_flag`, and B waits until `end`.
   [[nodiscard]] bool is_bounded() const { return count == 0 || has_bounded_flag; }
-  /// Returns whether the holder can rely on a lease of `length`. It cannot if waiters would remove
-  /// the entry earlier, because they take the shorter `lease` field as its limit.
+  /// Returns whether the holder can rely on a lease of `length`. While is_bounded() is true,
+  /// waiters remove the entry once it has gone unrenewed for `lease`, so `length` must not exceed
+  /// `lease`.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
     return !is_bounded() || length <= lease;
   }
@@ -118,15 +122,15 @@ struct BasicEntry {
   }
   /// Returns the `HOST:PID:THREAD` part of `who`.
   [[nodiscard]] std::string_view label() const {
-    const auto at = who.find('@');
-    if (at == Text::npos) return {};
-    const auto rest = std::string_view(who).substr(at + 1);
+    const auto at_sign_index = who.find('@');
+    if (at_sign_index == Text::npos) return {};
+    const auto rest = std::string_view(who).substr(at_sign_index + 1);
     // Cut off the optional suffixes: the majority flag, and the key's name after a slash.
     return rest.substr(0, std::min(rest.find(majority_flag), rest.find('/')));
   }
   [[nodiscard]] bool needs_majority() const {
-    const auto from = who.find('@') + 1;
-    return who.find(majority_flag, from) < who.find('/', from);
+    const auto label_start = who.find('@') + 1;
+    return who.find(majority_flag, label_start) < who.find('/', label_start);
   }
   [[nodiscard]] bool has_ended(std::int64_t time) const { return end != 0 && end <= time; }
   /// Returns whether the entry has this id. As an optimization, first compares the first character,
@@ -149,15 +153,15 @@ using Entry = BasicEntry<std::string>;
 /// The holders and waiters of a lock, as its item in memcached describes them:
 ///   mcl2 EXPIRY OP [OP ...]
 ///   ?ENTRY            joins: holds the lock if compatible with all earlier entries, else waits
-///   +ENTRY            in a new or rewritten log: its END is that of a lease
-///   *ENTRY            in a rewritten log: waits, or has not confirmed its grant
+///   +ENTRY            a holder in a new or compacted log; END is when its lease expires
+///   *ENTRY            a waiter or an unacknowledged holder in a compacted log
 ///   =ID:END           renews the entry's lease or wait
 ///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
 ///   -ID               releases the lock or leaves the queue
 ///   !ID:COUNT         another client removes the entry, if COUNT still matches
 ///   %ID:COUNT:END     reserves the lock for the entry's owner, if COUNT still matches
 ///   #ID:FENCE         sets the fencing token, which members of the entry's owner share
-///   ~HOLD_US:DEVIATION_US:RELEASES
+///   ~HOLD_US:DEVIATION_US:RELEASES   updates the HoldStatistics
 ///
 /// The holders are the longest compatible prefix of the entries:
 /// - one exclusive entry;
@@ -171,7 +175,7 @@ using Entry = BasicEntry<std::string>;
 /// conflict, and all clients that read a log agree on its holders. `cas` rewrites the whole record,
 /// either for log compaction or to make a change that no op can express.
 struct Record {
-  static constexpr std::size_t max_obsolete_ops = 40;
+  static constexpr std::size_t min_obsolete_ops_allowed = 40;
 
   /// EXPIRY: when the item expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t expiry = 0;
@@ -180,9 +184,10 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t op_count = 0;  ///< The number of ops in the parsed log, or 0 if none was parsed.
-  /// Tells a releasing client whether it still held the lock: true if the entry `removed_id` (see
-  /// parse()) was still in the record when the operation that releases it was applied. Empty if the
-  /// log does not contain that operation, for example because the log was compacted.
+  /// Tells a client that has just released the lock whether it still held it at that moment. The
+  /// client passes its acquisition id to parse() as `removed_id`. The value is true if the client's
+  /// release operation found its entry, and false if the entry was already gone. It is empty if the
+  /// log does not contain that operation, for example after a compaction.
   std::optional<bool> was_present_at_release;
 
   /// Returns the compacted log for these entries.
@@ -207,17 +212,18 @@ struct Record {
     return find(acquisition_id) != nullptr;
   }
   [[nodiscard]] bool holds(std::string_view acquisition_id) const;
-  /// Returns whether memcached keeps the item at least until `entry` expires. If the record does
-  /// not state its own expiry time, that is known only if the caller's write has just set the
-  /// item's TTL, which `was_written_with_expiry` indicates.
-  [[nodiscard]] bool outlasts(const Entry& entry, bool was_written_with_expiry) const noexcept {
-    return expiry != 0 ? entry.end <= expiry : was_written_with_expiry;
+  /// Returns whether memcached keeps the lock's item at least until `entry` expires. If the item's
+  /// expiry time is unknown, returns `did_write_set_item_ttl`, which says that the caller's own
+  /// write has just given the item a long enough TTL.
+  [[nodiscard]] bool outlasts(const Entry& entry, bool did_write_set_item_ttl) const noexcept {
+    return expiry != 0 ? entry.end <= expiry : did_write_set_item_ttl;
   }
   /// Whether a new entry of this capacity would hold the lock at once.
   [[nodiscard]] bool has_room_for(Capacity capacity) const;
   /// Whether a named owner, given by OwnerId::word(), holds the lock in this mode.
   [[nodiscard]] bool is_held_by(std::string_view owner, Capacity capacity) const;
-  /// Whether the owner holds the lock in another mode. Reservations are ignored.
+  /// Whether the named `owner` holds the lock in a mode other than `capacity`. A lock that is only
+  /// reserved for the owner does not count.
   [[nodiscard]] bool is_held_in_other_mode(std::string_view owner, Capacity capacity) const;
   /// Returns the number of waiters ahead of this entry, or nothing if it is not a waiter.
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
@@ -226,18 +232,19 @@ struct Record {
   /// one per fencing token are needed.
   [[nodiscard]] std::size_t obsolete_ops() const;
   [[nodiscard]] std::size_t obsolete_ops_allowed() const {
-    return std::max(max_obsolete_ops, entries.size() / 2);
+    return std::max(min_obsolete_ops_allowed, entries.size() / 2);
   }
   /// Returns whether the next client that is able to write should compact the log.
   [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }
   void remove(std::string_view acquisition_id);
 };
 
-/// A record that is parsed once and shared by many threads. Each thread may need to know whether a
-/// different entry was still present when it was released, so that is stored for all entries.
+/// A record that is parsed once and shared by many threads. Each of these threads may have released
+/// the lock and need to know whether it still held it (Record::was_present_at_release), so that
+/// result is stored for every release in the log.
 struct ParsedLog {
   explicit ParsedLog(std::string_view text);
-  /// Returns what Record::parse() would.
+  /// Returns the same result as Record::parse(text, removed_id), without parsing again.
   [[nodiscard]] std::optional<Record> record_for(std::string_view removed_id) const;
 
   /// For each acquisition id that the log releases, whether its entry was still present at that
@@ -250,13 +257,15 @@ struct ParsedLog {
 /// built in advance. The real values are known only when the operation is sent.
 constexpr std::int64_t end_filled_at_send = -1;
 constexpr std::string_view address_filled_at_send = "\x02";
-/// Replaces the placeholders.
+/// Replaces the placeholders for the expiry time and the notification address in `log_ops` with the
+/// given values.
 void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address);
 
-/// Appends the ops that describe an entry in a rewritten record.
+/// Appends to `text` the log operations that recreate `entry` in a compacted log.
 void append_compacted_entry(std::string& text, const Entry& entry);
-/// Each of these functions appends one op, with a leading space.
-void append_join_op(std::string& text, const Entry& entry);  ///< ?ENTRY
+/// Each of the following functions appends a space and one log operation to `text`. The comment on
+/// Record describes the operations.
+void append_join_op(std::string& text, const Entry& entry);
 void append_handoff_op(std::string& text, std::string_view acquisition_id, const Entry& next);
 void append_renew_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
                      bool has_bounded_flag = false);

@@ -13,13 +13,13 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view record_version = "mcl2";
+constexpr std::string_view record_format_tag = "mcl2";
 // Bounds the cost of finding an entry, because any application could have written the item.
-constexpr std::size_t max_entries = 2'000;
-// Bounds the cost of parsing, in which each op is compared with each entry. The number of ops is
-// not limited separately, because a log with few entries may fill the whole item and must still be
-// parsed in order to be compacted.
-constexpr std::size_t max_comparisons = max_entries * max_entries;
+constexpr std::size_t max_parsed_entries = 2'000;
+// Limits the time spent on parsing, which is the number of log operations times the number of
+// entries, because each operation searches the entries. A limit on the operations alone would
+// reject a very long log with few entries, which must be parsed so that it can be compacted.
+constexpr std::size_t max_parse_comparisons = max_parsed_entries * max_parsed_entries;
 constexpr std::size_t typical_entry_size = 160;
 constexpr std::uint64_t max_unix_ms = 1ULL << 50U;  // beyond the year 30000
 constexpr std::uint64_t max_number = std::numeric_limits<std::uint64_t>::max();
@@ -30,17 +30,17 @@ void append_number(std::string& text, std::uint64_t number) {
   text.append(std::string_view(digits.data(), end));
 }
 
-void append_number_after(std::string& text, char separator, std::uint64_t number) {
+void append_separator_and_number(std::string& text, char separator, std::uint64_t number) {
   text += separator;
   append_number(text, number);
 }
 
-constexpr char end_placeholder = '\x01';
+constexpr char expiry_placeholder = '\x01';
 
-void append_end(std::string& text, std::int64_t end, bool has_bounded_flag) {
+void append_expiry_field(std::string& text, std::int64_t end, bool has_bounded_flag) {
   text += has_bounded_flag ? ":0" : ":";
   if (end == end_filled_at_send) {
-    text += end_placeholder;
+    text += expiry_placeholder;
   } else {
     append_number(text, static_cast<std::uint64_t>(end));
   }
@@ -57,9 +57,10 @@ bool take_number(std::string_view& text, std::uint64_t max_value, std::uint64_t&
   return true;
 }
 
-/// Consumes the next field as an entry's expiry time, in which a leading zero sets
-/// `has_bounded_flag`. Returns false if the field is invalid.
-bool take_end(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
+/// Parses the next field as an entry's expiry time and removes it from `text`. A leading zero, as
+/// in `01700000000`, is the encoding of Entry::has_bounded_flag. Returns false if the field is
+/// invalid.
+bool take_expiry_field(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
   has_bounded_flag = text.size() > 1 && text[0] == '0' && text[1] != ':';
   return take_number(text, max_unix_seconds, end);
 }
@@ -89,10 +90,10 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
   text += entry.acquisition_id;
   text += ':';
   append_mode(text, entry.capacity);
-  append_number_after(text, ':', static_cast<std::uint64_t>(entry.lease.count()));
-  append_end(text, entry.end, entry.has_bounded_flag);
-  append_number_after(text, ':', count);
-  append_number_after(text, ':', static_cast<std::uint64_t>(entry.since.count()));
+  append_separator_and_number(text, ':', static_cast<std::uint64_t>(entry.lease.count()));
+  append_expiry_field(text, entry.end, entry.has_bounded_flag);
+  append_separator_and_number(text, ':', count);
+  append_separator_and_number(text, ':', static_cast<std::uint64_t>(entry.since.count()));
   text += ':';
   text += entry.notify_address;
   text += ':';
@@ -105,7 +106,7 @@ using EntryView = BasicEntry<std::string_view>;
 bool parse_entry(std::string_view text, EntryView& entry) {
   constexpr std::chrono::milliseconds max_lease = std::chrono::hours(24 * 30);
   constexpr std::size_t max_address_length = 38;
-  constexpr std::size_t max_owner_length = 66;  // OwnerId::word()
+  constexpr std::size_t max_owner_length = 66;  // the longest result of OwnerId::word()
   std::uint64_t lease = 0;
   std::uint64_t end = 0;
   std::uint64_t since = 0;
@@ -113,8 +114,8 @@ bool parse_entry(std::string_view text, EntryView& entry) {
   const std::string_view mode = next_field(text);
   if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
       !take_number(text, static_cast<std::uint64_t>(max_lease.count()), lease) ||
-      !take_end(text, end, entry.has_bounded_flag) || !take_number(text, max_number, entry.count) ||
-      !take_number(text, max_unix_ms, since)) {
+      !take_expiry_field(text, end, entry.has_bounded_flag) ||
+      !take_number(text, max_number, entry.count) || !take_number(text, max_unix_ms, since)) {
     return false;
   }
   entry.lease = std::chrono::milliseconds(lease);
@@ -175,16 +176,17 @@ struct HolderCount {
 
 template <class Text>
 HolderCount count_holders(const std::vector<BasicEntry<Text>>& entries) {
-  HolderCount counted;
-  for (; counted.entries < entries.size(); ++counted.entries) {
-    const auto& entry = entries[counted.entries];
+  HolderCount holder_count;
+  for (; holder_count.entries < entries.size(); ++holder_count.entries) {
+    const auto& entry = entries[holder_count.entries];
     if (entry.capacity != entries.front().capacity) break;
-    if (counted.entries > 0 && have_same_owner_and_mode(entry, entries[counted.entries - 1]))
+    if (holder_count.entries > 0 &&
+        have_same_owner_and_mode(entry, entries[holder_count.entries - 1]))
       continue;
-    if (counted.used_slots == entries.front().capacity) break;
-    ++counted.used_slots;
+    if (holder_count.used_slots == entries.front().capacity) break;
+    ++holder_count.used_slots;
   }
-  return counted;
+  return holder_count;
 }
 
 /// Returns the index of the entry with this id, or entries.size() if there is none.
@@ -210,14 +212,15 @@ enum class LogOp : char {
   remove = '!',
   reserve = '%',
   fence = '#',
-  hold_time = '~',
+  hold_statistics = '~',
 };
 
-/// Replays a log one op at a time. Entries point into the log's text, so only those that remain at
-/// the end need to be copied.
+/// Computes a lock's holders and waiters by applying its log one operation at a time. The entries
+/// hold string views into the log, so strings are copied only for the entries that remain at the
+/// end.
 ///
-/// Each handler returns false if its op is malformed. An op for an unknown entry has no effect, so
-/// a delayed op cannot harm another acquisition (PROTOCOL.md, "Invariants").
+/// Each handler returns false if its operation is malformed. An operation for an unknown entry has
+/// no effect, so one that arrives late cannot harm another acquisition (PROTOCOL.md, "Invariants").
 class LogReplayer {
  public:
   [[nodiscard]] bool apply(std::string_view log_op);
@@ -271,7 +274,7 @@ bool LogReplayer::apply(std::string_view log_op) {
       return reserve(log_op);
     case LogOp::fence:
       return set_fence(log_op);
-    case LogOp::hold_time:
+    case LogOp::hold_statistics:
       return parse_hold_statistics(log_op, hold);
   }
   return false;
@@ -279,18 +282,20 @@ bool LogReplayer::apply(std::string_view log_op) {
 
 bool LogReplayer::join(LogOp kind, std::string_view text) {
   EntryView entry;
-  if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
+  if (!parse_entry(text, entry) || entries.size() >= max_parsed_entries) return false;
   if (includes(entry.acquisition_id)) return true;  // Joining is idempotent.
 
   const std::size_t index = insert_position(entries, entry);
   const bool follows_entry_of_same_owner =
       index > 0 && have_same_owner_and_mode(entries[index - 1], entry);
   if (follows_entry_of_same_owner) entry.fence = entries[index - 1].fence;
-  EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(index), entry);
+  EntryView& inserted_entry =
+      *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(index), entry);
 
   // Only a waiter has to acknowledge that it got the lock, so an entry that holds the lock as soon
   // as it joins counts as confirmed.
-  placed.confirmed = kind == LogOp::compacted_holder || (kind == LogOp::join && holds(placed));
+  inserted_entry.confirmed =
+      kind == LogOp::compacted_holder || (kind == LogOp::join && holds(inserted_entry));
   return true;
 }
 
@@ -298,7 +303,7 @@ bool LogReplayer::renew(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
-  if (!take_end(text, end, has_bounded_flag) || !text.empty()) return false;
+  if (!take_expiry_field(text, end, has_bounded_flag) || !text.empty()) return false;
   if (entry == nullptr) return true;
 
   // Renewals can arrive out of order, so keep the later expiry time. Otherwise a delayed renewal
@@ -306,8 +311,9 @@ bool LogReplayer::renew(std::string_view text) {
   const auto until = static_cast<std::int64_t>(end);
   const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
   entry->end = keeps_later_end ? std::max(entry->end, until) : until;
-  // The flag lets waiters remove the holder after `lease` without a renewal. Once a longer lease
-  // has cleared the flag, a delayed renewal must not set it again (PROTOCOL.md, "Rules of watched
+  // `has_bounded_flag` lets waiters remove a holder that has not renewed for the duration `lease`.
+  // A holder that takes a longer lease clears the flag. An older renewal that arrives late must not
+  // set it again, or waiters would cut the longer lease short (PROTOCOL.md, "Rules of watched
   // leases").
   entry->has_bounded_flag = has_bounded_flag && entry->is_bounded();
   ++entry->count;
@@ -318,8 +324,9 @@ bool LogReplayer::renew(std::string_view text) {
     // The entry was waiting until now, so move `since` to the start of its lease. The start is
     // estimated from the stored expiry time, which includes a margin of about 2 s. The estimate is
     // used only for display.
-    const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
-    entry->since = std::max(entry->since, began);
+    const std::chrono::milliseconds estimated_lease_start =
+        std::chrono::seconds(until - 2) - entry->lease;
+    entry->since = std::max(entry->since, estimated_lease_start);
   }
   return true;
 }
@@ -331,9 +338,10 @@ bool LogReplayer::hand_over(std::string_view text) {
   EntryView* const entry = find(id);
   if (entry == nullptr || !holds(*entry) || includes(next.acquisition_id)) return true;
 
-  // Ignore the hand-over if a named owner is involved, because its other members hold the lock
-  // through this entry. Also ignore it if the mode differs, because other holders may share the
-  // current mode (PROTOCOL.md, "Rules of releases").
+  // A hand-over replaces the holder's entry with `next`. Ignore it if either entry has a named
+  // owner, because other processes of that owner may hold the lock too. Also ignore it if the lock
+  // mode would change, because the new mode could conflict with the other current holders
+  // (PROTOCOL.md, "Rules of releases").
   const bool has_named_owner = entry->owner() != "-" || next.owner() != "-";
   if (has_named_owner || entry->capacity != next.capacity) return true;
 
@@ -360,15 +368,15 @@ bool LogReplayer::remove(std::string_view text) {
   return true;
 }
 
-/// Turns a held lock into a reservation for the same owner. The operation is ignored if the entry's
-/// `count` has changed, because the owner has then renewed its lease, which the reservation must
-/// not cut short.
+/// Turns a held lock into a reservation, which keeps the lock for its owner while the owner is not
+/// using it. The operation is ignored if the entry's `count` has changed, because the owner has
+/// then renewed its lease, which the reservation must not cut short.
 bool LogReplayer::reserve(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
-  if (!take_number(text, max_number, count) || !take_end(text, end, has_bounded_flag) ||
+  if (!take_number(text, max_number, count) || !take_expiry_field(text, end, has_bounded_flag) ||
       !text.empty())
     return false;
   if (entry == nullptr || entry->count != count || !holds(*entry)) return true;
@@ -386,9 +394,9 @@ bool LogReplayer::reserve(std::string_view text) {
 bool LogReplayer::set_fence(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   FencingToken fence{};
-  const bool has_numbers =
+  const bool has_epoch_and_sequence =
       take_number(text, max_number, fence.epoch) && take_number(text, max_number, fence.sequence);
-  if (!has_numbers || !text.empty() || fence.epoch == 0) return false;
+  if (!has_epoch_and_sequence || !text.empty() || fence.epoch == 0) return false;
   if (entry == nullptr || entry->fence) return true;
 
   entry->fence = fence;
@@ -400,25 +408,25 @@ bool LogReplayer::set_fence(std::string_view text) {
 /// lock or leaves the queue.
 template <class OnLeave>
 std::optional<Record> parse_with_leave_callback(std::string_view text, const OnLeave& on_leave) {
-  if (next_word(text) != record_version) return {};
+  if (next_word(text) != record_format_tag) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > max_unix_seconds) return {};
 
-  LogReplayer replay;
-  replay.entries.reserve(std::min(text.size() / typical_entry_size + 1, max_entries));
+  LogReplayer replayer;
+  replayer.entries.reserve(std::min(text.size() / typical_entry_size + 1, max_parsed_entries));
   std::size_t comparisons = 0;
   while (!text.empty()) {
-    comparisons += replay.entries.size();
-    if (comparisons > max_comparisons) return {};
+    comparisons += replayer.entries.size();
+    if (comparisons > max_parse_comparisons) return {};
     const std::string_view log_op = next_word(text);
-    if (log_op.starts_with(static_cast<char>(LogOp::leave))) on_leave(replay, log_op.substr(1));
-    if (!replay.apply(log_op)) return {};
+    if (log_op.starts_with(static_cast<char>(LogOp::leave))) on_leave(replayer, log_op.substr(1));
+    if (!replayer.apply(log_op)) return {};
   }
 
   return Record{static_cast<std::int64_t>(*expiry),
-                {replay.entries.begin(), replay.entries.end()},
-                replay.hold,
-                replay.op_count,
+                {replayer.entries.begin(), replayer.entries.end()},
+                replayer.hold,
+                replayer.op_count,
                 {}};
 }
 
@@ -439,26 +447,27 @@ std::string Record::encode() const {
 void Record::encode_into(std::string& text) const {
   text.clear();
   text.reserve(typical_entry_size * std::max<std::size_t>(entries.size(), 1));
-  text += record_version;
-  append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
+  text += record_format_tag;
+  append_separator_and_number(text, ' ', static_cast<std::uint64_t>(expiry));
   for (const Entry& entry : entries) append_compacted_entry(text, entry);
   if (hold.typical.count() > 0) append_hold_stats_op(text, hold);
 }
 
 std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
-  std::optional<bool> was_found;
+  std::optional<bool> was_entry_present;
   auto record =
-      parse_with_leave_callback(text, [&](const LogReplayer& replay, std::string_view id) {
-        if (id == removed_id) was_found = was_found == true || replay.includes(id);
+      parse_with_leave_callback(text, [&](const LogReplayer& replayer, std::string_view id) {
+        if (id == removed_id)
+          was_entry_present = was_entry_present == true || replayer.includes(id);
       });
-  if (record) record->was_present_at_release = was_found;
+  if (record) record->was_present_at_release = was_entry_present;
   return record;
 }
 
 ParsedLog::ParsedLog(std::string_view text)
     : record(
-          parse_with_leave_callback(text, [this](const LogReplayer& replay, std::string_view id) {
-            was_present_at_release[std::string(id)] |= replay.includes(id);
+          parse_with_leave_callback(text, [this](const LogReplayer& replayer, std::string_view id) {
+            was_present_at_release[std::string(id)] |= replayer.includes(id);
           })) {}
 
 std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
@@ -469,13 +478,15 @@ std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
   return result;
 }
 
-bool Record::is_of_this_version(std::string_view text) { return next_word(text) == record_version; }
+bool Record::is_of_this_version(std::string_view text) {
+  return next_word(text) == record_format_tag;
+}
 
 bool Record::is_of_another_version(std::string_view text) {
   const std::string_view version = next_word(text);
   constexpr std::string_view name = "mcl";
-  return version != record_version && version.starts_with(name) && version.size() > name.size() &&
-         version[name.size()] >= '0' && version[name.size()] <= '9';
+  return version != record_format_tag && version.starts_with(name) &&
+         version.size() > name.size() && version[name.size()] >= '0' && version[name.size()] <= '9';
 }
 
 std::size_t Record::holders() const { return count_holders(entries).entries; }
@@ -483,8 +494,8 @@ std::size_t Record::holders() const { return count_holders(entries).entries; }
 bool Record::has_room_for(Capacity capacity) const {
   if (entries.empty()) return true;
   if (capacity == exclusive || entries.front().capacity != capacity) return false;
-  const HolderCount counted = count_holders(entries);
-  return counted.entries == entries.size() && counted.used_slots < capacity;
+  const HolderCount holder_count = count_holders(entries);
+  return holder_count.entries == entries.size() && holder_count.used_slots < capacity;
 }
 
 bool Record::is_held_by(std::string_view owner, Capacity capacity) const {
@@ -523,9 +534,9 @@ std::optional<std::size_t> Record::queue_position(std::string_view acquisition_i
 }
 
 std::size_t Record::obsolete_ops() const {
-  std::size_t needed = 0;
-  for (const Entry& entry : entries) needed += entry.fence ? 2U : 1U;
-  return op_count > needed ? op_count - needed : 0;
+  std::size_t needed_op_count = 0;
+  for (const Entry& entry : entries) needed_op_count += entry.fence ? 2U : 1U;
+  return op_count > needed_op_count ? op_count - needed_op_count : 0;
 }
 
 void Record::remove(std::string_view acquisition_id) {
@@ -535,7 +546,7 @@ void Record::remove(std::string_view acquisition_id) {
 }
 
 void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address) {
-  if (const auto index = log_ops.find(end_placeholder); index != std::string::npos) {
+  if (const auto index = log_ops.find(expiry_placeholder); index != std::string::npos) {
     log_ops.replace(index, 1, std::to_string(end));
   }
   if (const auto index = log_ops.find(address_filled_at_send); index != std::string::npos) {
@@ -571,7 +582,7 @@ void append_renew_op(std::string& text, std::string_view acquisition_id, std::in
                      bool has_bounded_flag) {
   text += " =";
   text += acquisition_id;
-  append_end(text, end, has_bounded_flag);
+  append_expiry_field(text, end, has_bounded_flag);
 }
 
 void append_leave_op(std::string& text, std::string_view acquisition_id) {
@@ -582,29 +593,29 @@ void append_leave_op(std::string& text, std::string_view acquisition_id) {
 void append_removal_op(std::string& text, std::string_view acquisition_id, std::uint64_t count) {
   text += " !";
   text += acquisition_id;
-  append_number_after(text, ':', count);
+  append_separator_and_number(text, ':', count);
 }
 
 void append_reserve_op(std::string& text, std::string_view acquisition_id, std::uint64_t count,
                        std::int64_t end, bool has_bounded_flag) {
   text += " %";
   text += acquisition_id;
-  append_number_after(text, ':', count);
-  append_end(text, end, has_bounded_flag);
+  append_separator_and_number(text, ':', count);
+  append_expiry_field(text, end, has_bounded_flag);
 }
 
 void append_fence_op(std::string& text, std::string_view acquisition_id,
                      const FencingToken& fence) {
   text += " #";
   text += acquisition_id;
-  append_number_after(text, ':', fence.epoch);
-  append_number_after(text, ':', fence.sequence);
+  append_separator_and_number(text, ':', fence.epoch);
+  append_separator_and_number(text, ':', fence.sequence);
 }
 
 void append_hold_stats_op(std::string& text, const HoldStatistics& hold) {
-  append_number_after(text += ' ', '~', static_cast<std::uint64_t>(hold.typical.count()));
-  append_number_after(text, ':', static_cast<std::uint64_t>(hold.deviation.count()));
-  append_number_after(text, ':', hold.releases);
+  append_separator_and_number(text += ' ', '~', static_cast<std::uint64_t>(hold.typical.count()));
+  append_separator_and_number(text, ':', static_cast<std::uint64_t>(hold.deviation.count()));
+  append_separator_and_number(text, ':', hold.releases);
 }
 
 }  // namespace memcachedlock::detail

@@ -10,17 +10,20 @@
 
 namespace memcachedlock::detail {
 
-/// A server list as stored in a server's metadata, with a mark on the entry for that server itself.
+/// A server list as stored in one server's metadata, which also says which of the listed servers
+/// stores this copy.
 struct StoredServerList {
-  std::string text;  ///< In the format of list_text().
-  std::string self;  ///< The marked entry, or empty if the server is not in the list.
+  std::string text;  ///< The server names, separated by commas.
+  std::string self;  ///< This server's name in the list, or empty if it is not listed.
 
   friend bool operator==(const StoredServerList&, const StoredServerList&) = default;
   [[nodiscard]] bool has_single_server() const { return text.find(',') == std::string::npos; }
 };
 
-/// The server metadata, stored as `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, where
-/// NUMBER is the fencing epoch. During a server list change, the last field is `LIST>LIST@FLOOR`.
+/// The item that clients keep on each server. It consists of these space-separated fields:
+/// `mcl-server1`, `id`, `fencing_epoch`, `max_lease`, `created_at` and `list`. A list such as
+/// `*a:11211,b:11211` marks the server itself with `*`. During a server list change, the list is
+/// followed by `>`, the new list, `@` and `floor`.
 struct ServerMetadata {
   /// An id that changes whenever the server is restarted or flushed.
   std::uint64_t id = 0;
@@ -31,8 +34,9 @@ struct ServerMetadata {
   /// server that was added by a server list change, because such a server does not have to wait for
   /// leases from before a restart to expire.
   std::int64_t created_at = 0;
-  /// False while new metadata is still tentative (marked with `?`). Clients acquire no locks at the
-  /// server until one of them has confirmed the metadata.
+  /// False while newly created metadata is tentative, which means that it has not yet been checked
+  /// against the other servers. Until then, clients acquire no locks at this server. It is encoded
+  /// as a `?` before the list.
   bool confirmed = true;
   /// The server list. During a server list change, this is the old list.
   StoredServerList list = {};
@@ -60,8 +64,8 @@ struct ServerMetadata {
 };
 
 /// The item `PREFIX^epoch`, which earlier versions of this library use for fencing tokens and to
-/// detect restarts. Its value is `mcl-epoch1 NUMBER LONGEST_LEASE_MS`, and both fields are copies
-/// of those in ServerMetadata.
+/// detect restarts. Its value is `mcl-epoch1` followed by the two fields below, which are copies of
+/// those in ServerMetadata.
 struct LegacyEpochItem {
   std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};

@@ -11,12 +11,12 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view metadata_version = "mcl-server1";
-constexpr std::string_view epoch_version = "mcl-epoch1";
-constexpr char self_prefix = '*';
-constexpr char unconfirmed = '?';
+constexpr std::string_view metadata_format_tag = "mcl-server1";
+constexpr std::string_view legacy_epoch_format_tag = "mcl-epoch1";
+constexpr char own_server_prefix = '*';
+constexpr char unconfirmed_prefix = '?';
 constexpr char next_list_separator = '>';
-constexpr char floor_separator = '@';
+constexpr char min_epoch_separator = '@';
 
 /// Returns whether `c` can appear unescaped in a list. Escaping is needed because a socket path may
 /// contain any character.
@@ -43,9 +43,9 @@ std::optional<std::string> unescaped(std::string_view text) {
       text.remove_prefix(1);
       continue;
     }
-    const auto code = parse_number<unsigned char, 16>(text.substr(1, 2));
-    if (text.size() < 3 || !code) return std::nullopt;
-    const char c = static_cast<char>(*code);
+    const auto byte_value = parse_number<unsigned char, 16>(text.substr(1, 2));
+    if (text.size() < 3 || !byte_value) return std::nullopt;
+    const char c = static_cast<char>(*byte_value);
     if (c == ',' || may_appear_unescaped(c)) return std::nullopt;
     entry += c;
     text.remove_prefix(3);
@@ -58,7 +58,7 @@ void append_list(std::string& text, const StoredServerList& list) {
   for (;;) {
     const auto comma = rest.find(',');
     const std::string_view entry = rest.substr(0, comma);
-    if (entry == list.self) text += self_prefix;
+    if (entry == list.self) text += own_server_prefix;
     append_escaped(text, entry);
     if (comma == std::string_view::npos) return;
     text += ',';
@@ -72,10 +72,10 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
   std::set<std::string> seen_servers;
   for (;;) {
     const auto comma = text.find(',');
-    std::string_view word = text.substr(0, comma);
-    const bool is_self = word.starts_with(self_prefix);
-    if (is_self) word.remove_prefix(1);
-    const auto entry = unescaped(word);
+    std::string_view escaped_name = text.substr(0, comma);
+    const bool is_self = escaped_name.starts_with(own_server_prefix);
+    if (is_self) escaped_name.remove_prefix(1);
+    const auto entry = unescaped(escaped_name);
     if (!entry || entry->empty() || (is_self && !list.self.empty())) return std::nullopt;
     if (!seen_servers.insert(*entry).second || seen_servers.size() > ServerMetadata::max_servers)
       return std::nullopt;
@@ -98,7 +98,7 @@ bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
 /// Parses the part of the metadata that describes a server list change: the new list, `@`, and the
 /// minimum fencing epoch. Returns false if the text is malformed or the metadata is unconfirmed.
 bool parse_server_list_change(std::string_view text, ServerMetadata& metadata) {
-  const auto separator = text.find(floor_separator);
+  const auto separator = text.find(min_epoch_separator);
   if (separator == std::string_view::npos || !metadata.confirmed) return false;
 
   metadata.next = parse_list(text.substr(0, separator));
@@ -112,20 +112,20 @@ bool parse_server_list_change(std::string_view text, ServerMetadata& metadata) {
 }  // namespace
 
 std::string ServerMetadata::encode() const {
-  std::string text = fmt::format("{} {:016x} {} {} {} ", metadata_version, id, fencing_epoch,
+  std::string text = fmt::format("{} {:016x} {} {} {} ", metadata_format_tag, id, fencing_epoch,
                                  max_lease.count(), created_at);
-  if (!confirmed) text += unconfirmed;
+  if (!confirmed) text += unconfirmed_prefix;
   append_list(text, list);
   if (next) {
     text += next_list_separator;
     append_list(text, *next);
-    fmt::format_to(std::back_inserter(text), "{}{}", floor_separator, floor);
+    fmt::format_to(std::back_inserter(text), "{}{}", min_epoch_separator, floor);
   }
   return text;
 }
 
 std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
-  if (next_word(text) != metadata_version) return {};
+  if (next_word(text) != metadata_format_tag) return {};
   ServerMetadata metadata;
   metadata.id = parse_number<std::uint64_t, 16>(next_word(text)).value_or(0);
   if (metadata.id == 0) return {};
@@ -142,15 +142,17 @@ std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
 
   std::string_view lists = next_word(text);
   if (!text.empty()) return {};
-  metadata.confirmed = !lists.starts_with(unconfirmed);
+  metadata.confirmed = !lists.starts_with(unconfirmed_prefix);
   if (!metadata.confirmed) lists.remove_prefix(1);
-  const auto arrow = lists.find(next_list_separator);
-  auto list = parse_list(lists.substr(0, arrow));
+  const auto new_list_separator_index = lists.find(next_list_separator);
+  auto list = parse_list(lists.substr(0, new_list_separator_index));
   if (!list) return {};
   metadata.list = *std::move(list);
 
-  const bool is_moving = arrow != std::string_view::npos;
-  if (is_moving && !parse_server_list_change(lists.substr(arrow + 1), metadata)) return {};
+  const bool is_list_changing = new_list_separator_index != std::string_view::npos;
+  if (is_list_changing &&
+      !parse_server_list_change(lists.substr(new_list_separator_index + 1), metadata))
+    return {};
   return metadata;
 }
 
@@ -159,11 +161,11 @@ std::string ServerMetadata::lists() const {
 }
 
 std::string LegacyEpochItem::encode() const {
-  return fmt::format("{} {} {}", epoch_version, fencing_epoch, max_lease.count());
+  return fmt::format("{} {} {}", legacy_epoch_format_tag, fencing_epoch, max_lease.count());
 }
 
 std::optional<LegacyEpochItem> LegacyEpochItem::parse(std::string_view text) {
-  if (next_word(text) != epoch_version) return {};
+  if (next_word(text) != legacy_epoch_format_tag) return {};
   const auto fencing_epoch = next_number(text);
   const auto lease = next_lease(text);
   if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !text.empty()) return {};
