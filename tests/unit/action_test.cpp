@@ -40,7 +40,7 @@ TEST(NextWrites, KeepAFullQueueFull) {
 TEST(NextWrites, RemoveExpiredEntriesFirst) {
   for (const bool is_queued : {false, true}) {
     AcquireState at = waiting;
-    at.has_expired_entries = at.may_share = at.is_full = at.is_newly_queued = true;
+    at.has_expired_entries = at.can_join_holders = at.is_full = at.is_newly_queued = true;
     if (is_queued) at.position = 0;
     EXPECT_EQ(next_action(at), Action::remove_expired);
   }
@@ -48,13 +48,13 @@ TEST(NextWrites, RemoveExpiredEntriesFirst) {
 
 TEST(NextWrites, TakeWhatIsFreeAndShareWhatHasRoom) {
   EXPECT_EQ(next_action({.is_free = true}), Action::replace_empty_record);
-  EXPECT_EQ(next_action({.may_share = true}), Action::enqueue);
-  EXPECT_EQ(next_action({.may_share = true, .append_can_succeed = false}), Action::nothing);
+  EXPECT_EQ(next_action({.can_join_holders = true}), Action::enqueue);
+  EXPECT_EQ(next_action({.can_join_holders = true, .append_can_succeed = false}), Action::nothing);
 }
 
 TEST(NextWrites, AreNoneWhereAnotherWakesUs) {
   AcquireState at = waiting;
-  at.is_held_here = true;
+  at.is_held_by_local_thread = true;
   EXPECT_EQ(next_action(at), Action::nothing);
   at = waiting;
   at.may_be_granted_before_timeout = false;

@@ -73,7 +73,7 @@ TEST(Backoffs, NotifiableWaitersPollOnlyWhenOverdue) {
   for (const std::size_t position : {0U, 1U, 5U, 50U}) {
     Backoff backoff({.interval = 1ms});
     Contention notified = queued(position);
-    notified.notifiable = true;
+    notified.can_be_notified = true;
     const auto turns = static_cast<int>(position + 1) * 10ms;
     const Clock::duration most =
         position == 0 ? Backoff::max_pause_of_first_waiter : Backoff::max_pause_in_queue;

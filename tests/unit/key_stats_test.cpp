@@ -52,14 +52,14 @@ TEST(KeyStatistics, RememberContention) {
 TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {
   constexpr std::size_t item = 7;
   KeyStats& stats = fresh();
-  EXPECT_FALSE(stats.is_known_record(item));
+  EXPECT_FALSE(stats.is_item_known_as_lock_record(item));
   stats.note_free_capacity(item, 3);
-  stats.note_record(item);
-  EXPECT_TRUE(stats.is_known_record(item));
+  stats.note_item_is_lock_record(item);
+  EXPECT_TRUE(stats.is_item_known_as_lock_record(item));
   EXPECT_TRUE(stats.had_room_for(item, 3));
   EXPECT_FALSE(stats.had_room_for(item, 2));
-  EXPECT_FALSE(stats.is_known_record(item + 1));
-  stats.forget_record();
+  EXPECT_FALSE(stats.is_item_known_as_lock_record(item + 1));
+  stats.forget_item_is_lock_record();
   EXPECT_FALSE(stats.had_room_for(item, 3));
 }
 

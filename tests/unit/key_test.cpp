@@ -66,7 +66,7 @@ TEST(Keys, AreMeantAsTheyAreShown) {
   for (const auto& [text, noted] : texts) {
     for (const std::string scope : {"", "night", "at night"}) {
       const mcl::Key key("p:", scope, text);
-      const std::string place = "n:a/b@host:1:2" + mcl::detail::name_suffix(scope, key);
+      const std::string place = "n:a/b@host:1:2" + mcl::detail::lock_name_suffix(scope, key);
       const std::string name = mcl::detail::parse_key_name(place, "p:", key.item());
       // In these cases the record has the name only because of the scope.
       const bool is_by_scope =

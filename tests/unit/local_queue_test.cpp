@@ -98,7 +98,7 @@ TEST_F(LocalQueues, EndANapByALimitOrAStop) {
   EXPECT_LE(first.waiter.sleep_until_woken({.limit = soon}, woken), soon);
   EXPECT_FALSE(first.waiter.sleep_until_woken({.limit = Clock::now()}, woken));
   EXPECT_TRUE(first.sleep_until_woken());
-  EXPECT_FALSE(first.sleep_until_woken({.stop = true}));
+  EXPECT_FALSE(first.sleep_until_woken({.should_end_now = true}));
 }
 
 TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
@@ -108,7 +108,7 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   EXPECT_FALSE(LocalQueue::claim(*spec));  // the first is sending a request
   EXPECT_TRUE(first.waiter.may_poll());
   first.waiter.poll_after(1h);
-  EXPECT_TRUE(first.sleep_until_woken({.queued = true}));
+  EXPECT_TRUE(first.sleep_until_woken({.is_queued_in_memcached = true}));
   {
     const auto claim = LocalQueue::claim(*spec);
     ASSERT_TRUE(claim);
@@ -116,7 +116,8 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
     EXPECT_EQ(claim->lock_request().lock.spec(), spec);
     EXPECT_FALSE(LocalQueue::claim(*spec));
     EXPECT_TRUE(first.sleep_until_woken(
-        {.stop = true, .queued = true}));  // the holder that has claimed it decides
+        {.should_end_now = true,
+         .is_queued_in_memcached = true}));  // the holder that has claimed it decides
   }
   EXPECT_TRUE(first.sleep_until_woken());  // the holder gave the claim up, so it sleeps on
   auto claim = LocalQueue::claim(*spec);
@@ -140,8 +141,8 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   handoff.acquisition_id = "new";
   EXPECT_TRUE(LocalQueue::claim(*spec)->deliver(std::move(handoff)));
   const auto left = first->waiter.dequeue(std::nullopt, Outcome::gave_up);
-  ASSERT_TRUE(left.unused);
-  EXPECT_EQ(left.unused->acquisition_id, "new");
+  ASSERT_TRUE(left.unused_entry);
+  EXPECT_EQ(left.unused_entry->acquisition_id, "new");
   EXPECT_FALSE(left.queue_entry);
 }
 

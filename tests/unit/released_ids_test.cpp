@@ -33,7 +33,7 @@ std::pair<std::string, std::string> ids_that_look_alike() {
 
 class ReleasedIds : public testing::Test {
  protected:
-  ReleasedIds() { memcachedlock::detail::prepare_released_ids(); }
+  ReleasedIds() { memcachedlock::detail::allocate_released_id_ring(); }
 };
 
 TEST_F(ReleasedIds, AreNotMistakenForOthers) {

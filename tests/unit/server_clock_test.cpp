@@ -82,8 +82,8 @@ TEST(ServerClocks, TheTimeIsNoLaterThanItsBound) {
   ServerClock clock;
   const auto now = Clock::now();
   clock.add(reading(long_ago, now));
-  EXPECT_GE(clock.latest_time(), long_ago + 2);
-  EXPECT_LE(clock.latest_time(), long_ago + 4);
+  EXPECT_GE(clock.max_current_time(), long_ago + 2);
+  EXPECT_LE(clock.max_current_time(), long_ago + 4);
 }
 
 TEST(ServerClocks, LaterStartsHaveHigherNumbers) {

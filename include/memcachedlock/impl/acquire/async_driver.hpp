@@ -24,7 +24,7 @@ class BackgroundOperation : public Operation {
   /// Returns when the first step is due and which server it contacts.
   [[nodiscard]] virtual NextStep first_step() const = 0;
   /// Returns whether a step would send no request to this server, normally because the server's
-  /// circuit breaker is open (see RoutedLock::is_skipped()).
+  /// circuit breaker is open (see RoutedLock::is_breaker_open()).
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Constructs `ticket` if this operation must wait for earlier operations on the same key to
   /// start first (see start_order.hpp).

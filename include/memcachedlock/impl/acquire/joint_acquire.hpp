@@ -67,7 +67,7 @@ class JointAcquire {
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
   /// The server to which the next request goes.
   [[nodiscard]] Server& server() const {
-    return first_home_ ? *first_home_->other : lock_.server();
+    return first_server_grant_ ? *first_server_grant_->other : lock_.server();
   }
   [[nodiscard]] LockRequest lock_request() const;
   /// Returns the Contender, which sends the lock requests to the key's first server. It is created
@@ -78,15 +78,15 @@ class JointAcquire {
   }
   /// Whether the key must be locked at two servers and is so far held only at the first.
   [[nodiscard]] bool is_held_at_first_server_only() const noexcept {
-    return first_home_.has_value();
+    return first_server_grant_.has_value();
   }
   /// Whether the acquire is in the lock's queue of waiters in memcached. Only then can another
   /// client notify it that it got the lock.
   [[nodiscard]] bool is_queued() const {
-    return !first_home_ && contender_ && contender_->is_queued();
+    return !first_server_grant_ && contender_ && contender_->is_queued();
   }
   [[nodiscard]] bool is_notified() const {
-    return !first_home_ && contender_ && contender_->is_notified();
+    return !first_server_grant_ && contender_ && contender_->is_notified();
   }
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(QueueEntry queue_entry);
@@ -118,7 +118,7 @@ class JointAcquire {
   const OwnerId owner_;
   const WaitContext& wait_;
   std::optional<Contender> contender_;
-  std::optional<Contender::NeedsSecondServer> first_home_;
+  std::optional<Contender::NeedsSecondServer> first_server_grant_;
 };
 
 }  // namespace memcachedlock::detail

@@ -63,8 +63,9 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_p
     // outdated redirect sent this acquire to the unreachable server.
     Cluster& cluster = *lock_->cluster;
     const bool has_server_list_changed =
-        cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();
-    if (!has_server_list_changed && cluster.membership().is_home(server(), lock_->key)) throw;
+        cluster.refresh_membership(server(), lock_->key) || !lock_.is_server_list_unchanged();
+    if (!has_server_list_changed && cluster.membership().is_assigned_server(server(), lock_->key))
+      throw;
 
     release_at_first_server();
     restart_at_server(nullptr);
@@ -77,9 +78,9 @@ JointAcquire::Result JointAcquire::try_acquire_at_all_servers(
   if (handed_over != nullptr && &handed_over->server() != &lock_.server())
     restart_at_server(&handed_over->server());
   for (int redirects = 0; redirects < max_redirects; ++redirects) {
-    auto result =
-        first_home_ ? try_acquire_at_second_server()
-                    : try_acquire_at_first_server(join_policy, std::exchange(handed_over, nullptr));
+    auto result = first_server_grant_ ? try_acquire_at_second_server()
+                                      : try_acquire_at_first_server(
+                                            join_policy, std::exchange(handed_over, nullptr));
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
@@ -90,11 +91,11 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
     Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
   const bool is_pinned_to_server =
       handed_over != nullptr || has_prefetched_response() || is_queued();
-  if (!is_pinned_to_server && !lock_.is_current()) restart_at_server(nullptr);
+  if (!is_pinned_to_server && !lock_.is_server_list_unchanged()) restart_at_server(nullptr);
   // Create the contender before calling take(). If contender() threw after take(), nobody would
   // release the handed-over lock.
   Contender& first = contender();
-  if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
+  if (lock_->options.renew && !first.has_prefetch_failed()) prepare_renewal(lock_);
   return handle_first_server_result(handed_over != nullptr ? first.receive(handed_over->take())
                                                            : first.try_acquire(join_policy));
 }
@@ -110,7 +111,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(
     return *blocked_by_guard;
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&attempt)) return *delay;
   if (auto* const needs_second_server = std::get_if<Contender::NeedsSecondServer>(&attempt)) {
-    first_home_ = std::move(*needs_second_server);
+    first_server_grant_ = std::move(*needs_second_server);
   } else if (const auto* const redirect = std::get_if<Contender::NeedsOtherServerFirst>(&attempt)) {
     restart_at_server(redirect->where);
   }
@@ -121,9 +122,10 @@ std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(
 /// caller retries after a pause. Nobody renews the lease at the first server meanwhile, so the
 /// acquire starts over once two thirds of that lease have passed.
 std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server() {
-  assert(first_home_ && first_home_->other != nullptr);
-  Server& second_server = *first_home_->other;
-  if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
+  assert(first_server_grant_ && first_server_grant_->other != nullptr);
+  Server& second_server = *first_server_grant_->other;
+  if (Clock::now() >=
+      first_server_grant_->first.started + first_server_grant_->first.lease * 2 / 3) {
     release_at_first_server();
     restart_at_server(nullptr);
     return std::nullopt;
@@ -137,11 +139,12 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   // server is sent to the second. The exception is a first server that no longer stores the key
   // because the server list change is complete. Its token may belong to a holder whose lease has
   // expired.
-  const FencingToken carried_token = first_home_->is_first_server_obsolete
+  const FencingToken carried_token = first_server_grant_->is_first_server_obsolete
                                          ? FencingToken{}
-                                         : first_home_->first.named_owner_token();
-  contender.home_servers().set_first_server(first_home_->first.home, first_home_->floor,
-                                            {carried_token, first_home_->first.end()});
+                                         : first_server_grant_->first.named_owner_token();
+  contender.home_servers().set_first_server(first_server_grant_->first.home,
+                                            first_server_grant_->floor,
+                                            {carried_token, first_server_grant_->first.end()});
   return handle_second_server_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
@@ -151,24 +154,24 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
   // Otherwise another client may have held the key between the two leases.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
-    if (first_home_->first.is_nearly_expired()) {
+    if (first_server_grant_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();
       return Busy{{}};  // The next attempt starts over at the first server.
     }
-    Acquired acquired{std::move(first_home_->first), {}};
+    Acquired acquired{std::move(first_server_grant_->first), {}};
     if (granted != nullptr) acquired.second = std::move(*granted);
-    first_home_.reset();
+    first_server_grant_.reset();
     return acquired;
   }
 
   const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
-  if (is_held_by_other && may_wait && !first_home_->is_first_server_obsolete) {
-    const auto waited = Clock::now() - first_home_->first.started;
+  if (is_held_by_other && may_wait && !first_server_grant_->is_first_server_obsolete) {
+    const auto waited = Clock::now() - first_server_grant_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_server_pause)};
   }
 
-  Server& second_server = *first_home_->other;
+  Server& second_server = *first_server_grant_->other;
   release_at_first_server();
   if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&attempt))
     return *blocked_by_guard;
@@ -207,9 +210,9 @@ void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
 }
 
 void JointAcquire::release_at_first_server() noexcept {
-  if (!first_home_) return;
-  first_home_->first.remove_async();
-  first_home_.reset();
+  if (!first_server_grant_) return;
+  first_server_grant_->first.remove_async();
+  first_server_grant_.reset();
   contender_.reset();
 }
 
@@ -220,7 +223,7 @@ void JointAcquire::dequeue_async() noexcept {
 void JointAcquire::forget() noexcept {
   if (contender_) contender_->forget();
   contender_.reset();
-  first_home_.reset();
+  first_server_grant_.reset();
 }
 
 }  // namespace memcachedlock::detail

@@ -75,7 +75,7 @@ class KeyAcquire : public Operation {
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
   /// Returns when the acquire may try again, if it is waiting for an outage to end or for earlier
   /// leases to expire after a restart or flush (the restart guard). Otherwise returns nullopt.
-  [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
+  [[nodiscard]] std::optional<Clock::time_point> blocked_until() const {
     return blocked_until_ > Clock::now() ? std::optional(blocked_until_) : std::nullopt;
   }
   /// Returns the server that the next step contacts.
@@ -102,8 +102,8 @@ class KeyAcquire : public Operation {
   enum class Reentry {
     none,     ///< The owner does not hold the key, or no longer holds it.
     busy,     ///< Another thread of the owner is turning a reservation into a held lease.
-    guarded,  ///< A reentrant acquire must wait for the restart guard until guarded_until().
-    paused,   ///< A reentrant acquire must wait for the restart pause until guarded_until().
+    guarded,  ///< A reentrant acquire must wait for the restart guard until blocked_until().
+    paused,   ///< A reentrant acquire must wait for the restart pause until blocked_until().
     entered
   };
   /// Acquires the key reentrantly if the owner already holds it, or has kept it reserved since its
@@ -136,7 +136,7 @@ class KeyAcquire : public Operation {
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
-  void set_guarded_until(Clock::time_point time) noexcept { blocked_until_ = time; }
+  void set_blocked_until(Clock::time_point time) noexcept { blocked_until_ = time; }
 
  private:
   /// Completes a reentrant acquire by sharing `held`, the owner's existing lease. The caller must

@@ -167,7 +167,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
                                      admission->is_after_restart_or_flush &&
                                      can_yield_lease(owner_, *held);
   if (is_blocked && !blocks_earlier_holder) {
-    set_guarded_until(admission->retry_at);
+    set_blocked_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
@@ -309,7 +309,7 @@ void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp 
   event.ends_contention = was_contended;
   if (event.ends_contention) event.wait = wait_event_id();
   event.give_up = reason;
-  if (kind == EventKind::acquired) event.token = result_.lease->event_token();
+  if (kind == EventKind::acquired) event.token = result_.lease->fencing_token_for_events();
   routed_lock().notify(event);
 }
 

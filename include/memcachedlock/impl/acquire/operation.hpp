@@ -58,7 +58,7 @@ struct WaitContext {
     restart_pause_credited_until = end;
     return true;
   }
-  [[nodiscard]] bool is_over() const { return deadline && Clock::now() >= *deadline; }
+  [[nodiscard]] bool has_deadline_passed() const { return deadline && Clock::now() >= *deadline; }
   /// Returns when to wake up next while waiting until `time`. The result is capped by the deadline,
   /// and also by max_sleep because timers do not advance while the machine is suspended.
   [[nodiscard]] Clock::time_point next_check(Clock::time_point time) const {

@@ -40,7 +40,7 @@ Clock::time_point extend_zlocks_of(const OwnerId& owner) {
   // their LockOptions::max_hold.
   auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
-    return lease->spec().type != LockType::zlock || lease->renewal_policy().is_renewed() ||
+    return lease->spec().type != LockType::zlock || lease->renewal_policy().has_auto_renewal() ||
            !lease->is_held();
   });
   if (leases.empty()) return Clock::time_point::max();

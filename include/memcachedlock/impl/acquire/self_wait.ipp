@@ -48,7 +48,7 @@ std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexce
   for (const auto& item : *leases) {
     if (item.hash != wanted.lock_hash()) continue;
     auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (!lease || !lease->self_wait.is_possible || !lease->spec().is_same_lock(wanted) ||
+    if (!lease || !lease->self_wait.is_holder_thread_known || !lease->spec().is_same_lock(wanted) ||
         !lease->is_held())
       continue;
     if (lease->spec().capacity == exclusive || wanted.options.slots == 1) return lease;
@@ -77,7 +77,7 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
   auto leases = leases_acquired_by_thread();
-  std::erase_if(leases, [](const auto& item) { return !item->self_wait.is_possible; });
+  std::erase_if(leases, [](const auto& item) { return !item->self_wait.is_holder_thread_known; });
   return leases;
 }
 
@@ -93,7 +93,7 @@ std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
 
 void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_each_other_own_lease(wanted, [&](const auto& lease) {
-    if (lease->renewal_policy().is_renewed() || waited < lease->renewal_policy().length() / 2)
+    if (lease->renewal_policy().has_auto_renewal() || waited < lease->renewal_policy().length() / 2)
       return;
     lease->self_wait.advice =
         "the thread was waiting for another lock during the lease; always lock keys in the same "

@@ -39,7 +39,7 @@ using std::chrono::milliseconds;
 /// has no time left to wait for another thread's request.
 bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
-  if (wait.is_over()) return false;
+  if (wait.has_deadline_passed()) return false;
   return spec.stats.contended() ||
          (spec.capacity == exclusive && spec.stats.has_request_in_flight());
 }
@@ -57,7 +57,7 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
     lease->watch_for_restarts();
     if (must_renew) {
       lease->start_renewal();
-    } else if (lock->grows()) {
+    } else if (lock->has_growing_lease()) {
       // If renewal cannot be started, a short lease is still better than failing the acquire.
       lease->try_to_start_renewal();
     }
@@ -116,8 +116,9 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   if (sleep() == Sleep::in_local_queue) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
-        .stop = cancelled || is_notified,
-        .queued = joint_acquire_.is_held_at_first_server_only() || joint_acquire_.is_queued()};
+        .should_end_now = cancelled || is_notified,
+        .is_queued_in_memcached =
+            joint_acquire_.is_held_at_first_server_only() || joint_acquire_.is_queued()};
     std::optional<Handoff> handoff;
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
@@ -132,12 +133,12 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   // Outside the local queue, the acquire has to track its own poll time, so go back to sleep if
   // this step came early.
   const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
-  if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
+  if (is_early && !wait().has_deadline_passed()) return wait().next_check(poll_at_);
 
   const NextAction action = prepare_attempt() ? attempt(nullptr) : NextAction::wait;
   if (action == NextAction::done) return std::nullopt;
 
-  if (action != NextAction::paused && sleep() != Sleep::none && wait().is_over()) {
+  if (action != NextAction::paused && sleep() != Sleep::none && wait().has_deadline_passed()) {
     end_as_timed_out();
     return std::nullopt;
   }
@@ -188,11 +189,11 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOverLock* handed_over
     if (reentry == Reentry::entered) return NextAction::done;
     if (reentry != Reentry::none)
       return wait_for_restart_guard(
-          {guarded_until().value_or(Clock::now()), reentry == Reentry::paused});
+          {blocked_until().value_or(Clock::now()), reentry == Reentry::paused});
     if (join_local_queue_if_contended()) return NextAction::wait;
   }
 
-  set_guarded_until({});
+  set_blocked_until({});
   if (handed_over == nullptr) has_sent_request_ = true;
   const Contender::QueueJoinPolicy join_policy = queue_join_policy();
   KeyStats& stats = spec().stats;
@@ -298,11 +299,11 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   // enclosing lease that has been given up, so the owner's other leases are still extended in that
   // case.
   const bool is_nested = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait = blocked_by_guard.is_restart_pause || !wait().is_over();
+  const bool will_wait = blocked_by_guard.is_restart_pause || !wait().has_deadline_passed();
   poll_at_ = blocked_by_guard.until;
   if (is_nested && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
   if (is_nested) wait().has_waited_for_server = true;
-  set_guarded_until(poll_at_);
+  set_blocked_until(poll_at_);
 
   // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
   // wait timeout, so even a try_lock() tries again after it.
@@ -327,7 +328,8 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
 /// none yet and is less than `operation_timeout` late. A try_lock() always gets one attempt.
 bool SingleAcquire::is_too_late_for_async_attempt() const {
   const auto deadline = wait().deadline;
-  if (!deadline || wait().mode != WaitMode::event_loop || !wait().is_over()) return false;
+  if (!deadline || wait().mode != WaitMode::event_loop || !wait().has_deadline_passed())
+    return false;
 
   const bool is_try_lock = *deadline <= started();
   const auto last_request_time = *deadline + spec().cluster->options().operation_timeout;
@@ -370,18 +372,18 @@ SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
 /// behind it may not want to wait for the server to recover. It rejoins the local queue once the
 /// server responds again, unless it already has a place in the queue in memcached.
 SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
-  if (!wait().is_over()) warn_of_outage(error);
+  if (!wait().has_deadline_passed()) warn_of_outage(error);
   outage_ = std::current_exception();
   wait().has_waited_for_server = true;
 
   queue_entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
                                                    : QueueEntryPolicy::pass_to_next_thread;
-  if (const auto unused = leave_local_queue())
-    schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
+  if (const auto unused_entry = leave_local_queue())
+    schedule_removal(unused_entry->lock, unused_entry->acquisition_id, WasStored::yes);
 
   const milliseconds pause = retry_backoff + random_time_below(2 * retry_backoff);
   poll_at_ = Clock::now() + pause;
-  set_guarded_until(poll_at_);
+  set_blocked_until(poll_at_);
   return NextAction::wait;
 }
 
@@ -435,9 +437,9 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
                        result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
-  if (entries_to_remove.unused)
-    schedule_removal(entries_to_remove.unused->lock, entries_to_remove.unused->acquisition_id,
-                     WasStored::yes);
+  if (entries_to_remove.unused_entry)
+    schedule_removal(entries_to_remove.unused_entry->lock,
+                     entries_to_remove.unused_entry->acquisition_id, WasStored::yes);
   return std::move(entries_to_remove.queue_entry);
 }
 

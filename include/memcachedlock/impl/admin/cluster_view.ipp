@@ -21,7 +21,7 @@ void ServerView::read() {
     versioned_metadata = read_metadata(*server, {}).metadata;
     if (versioned_metadata && !versioned_metadata->parsed) {
       error = fmt::format("{} stores unrecognized data instead of its server list: \"{}\"",
-                          server->name(), printable_prefix(versioned_metadata->text));
+                          server->name(), printable_excerpt(versioned_metadata->text));
     }
   } catch (const std::exception& failure) {
     error = failure.what();

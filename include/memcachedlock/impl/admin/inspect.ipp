@@ -168,7 +168,7 @@ std::string destination_server_name(const detail::Cluster& cluster, const detail
 /// OWNER@HOST:PID:THREAD. Omits THREAD for a MajorityLock, because different threads may have
 /// acquired its replicas (its copies on different servers).
 std::string holder_label(const detail::Entry& entry) {
-  if (!entry.needs_majority()) return entry.who;
+  if (!entry.belongs_to_majority_lock()) return entry.who;
   const std::string_view label = entry.label();
   return fmt::format("{}@{}", entry.owner(), label.substr(0, label.rfind(':')));
 }
@@ -197,7 +197,7 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
 /// The status of a lock according to one server.
 struct ReplicaStatus {
   LockStatus status;
-  bool needs_majority = false;
+  bool belongs_to_majority_lock = false;
 };
 
 std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Key& key) {
@@ -214,7 +214,7 @@ std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Ke
     if (snapshot.lock && !record) detail::raise_unreadable_item(key, server, snapshot.lock->value);
     if (!status) return std::nullopt;
     status->moves_to = destination_server_name(cluster, server, key);
-    return ReplicaStatus{*std::move(status), record->entries.front().needs_majority()};
+    return ReplicaStatus{*std::move(status), record->entries.front().belongs_to_majority_lock()};
   }
 }
 
@@ -263,7 +263,7 @@ std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const 
       best_index = index;
       return true;
     }
-    return !inspected->needs_majority;
+    return !inspected->belongs_to_majority_lock;
   };
   try {
     (void)find_replica(client, key, identifies_holder);

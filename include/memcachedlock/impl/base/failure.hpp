@@ -29,7 +29,7 @@ struct Failure : std::runtime_error {
   Kind kind;
   /// Whether the first request on a connection timed out, which may mean that the server speaks
   /// another protocol.
-  bool is_first_request = false;
+  bool did_first_request_time_out = false;
 };
 
 inline constexpr const char* connection_closed_message =
@@ -53,7 +53,7 @@ template <class Kind>
 }
 
 /// Returns the suffix that names the key in an error message, or "" if `key` is empty.
-std::string key_context(std::string_view key);
+std::string key_suffix_for_message(std::string_view key);
 
 /// The failure of one waiter's request, which the waiters queued behind it would also hit. Each
 /// waiter builds its own exception from it, with its own key.

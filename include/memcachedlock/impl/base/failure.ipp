@@ -10,7 +10,7 @@ void raise_no_response(std::chrono::milliseconds limit) {
                                                     limit.count()));
 }
 
-std::string key_context(std::string_view key) {
+std::string key_suffix_for_message(std::string_view key) {
   return key.empty() ? std::string() : fmt::format(" (key \"{}\")", key);
 }
 
@@ -18,7 +18,7 @@ SharedFailure SharedFailure::of(const Error& error) {
   SharedFailure failure;
   failure.what = error.what();
   failure.server = error.server();
-  const std::string key_suffix = key_context(error.key());
+  const std::string key_suffix = key_suffix_for_message(error.key());
   failure.had_key_suffix = !key_suffix.empty() && failure.what.ends_with(key_suffix);
   if (failure.had_key_suffix) failure.what.resize(failure.what.size() - key_suffix.size());
   if (const auto* list_mismatch = dynamic_cast<const ServersDiffer*>(&error)) {
@@ -32,7 +32,7 @@ SharedFailure SharedFailure::of(const Error& error) {
 }
 
 std::string SharedFailure::message_for(const std::string& key) const {
-  return had_key_suffix ? what + key_context(key) : what;
+  return had_key_suffix ? what + key_suffix_for_message(key) : what;
 }
 
 void SharedFailure::raise(const std::string& key) const {

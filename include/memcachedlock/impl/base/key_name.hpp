@@ -14,11 +14,11 @@ namespace memcachedlock::detail {
 /// Returns "" if the memcached key already shows the name, or if the suffix would exceed 400 bytes
 /// and bloat the stored value. Clients that do not know the suffix ignore it, because they parse
 /// only the digits of THREAD.
-[[nodiscard]] std::string name_suffix(std::string_view scope, const Key& key);
+[[nodiscard]] std::string lock_name_suffix(std::string_view scope, const Key& key);
 
-/// Extracts the lock's name from `who`, the label of a holder or waiter, to which name_suffix() was
-/// appended. Returns "" if there is no suffix, if the name does not map to the memcached key
-/// `item`, or if it contains unprintable characters.
+/// Extracts the lock's name from `who`, the label of a holder or waiter, to which
+/// lock_name_suffix() was appended. Returns "" if there is no suffix, if the name does not map to
+/// the memcached key `item`, or if it contains unprintable characters.
 [[nodiscard]] std::string parse_key_name(std::string_view who, std::string_view prefix,
                                          std::string_view item);
 

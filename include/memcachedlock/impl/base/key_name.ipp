@@ -33,7 +33,7 @@ std::optional<Key> parse_scoped_key(std::string_view prefix, std::string_view na
 
 }  // namespace
 
-std::string name_suffix(std::string_view scope, const Key& key) {
+std::string lock_name_suffix(std::string_view scope, const Key& key) {
   constexpr std::size_t max_suffix_size = 400;
   const std::string& text = key.given();
   if (item_shows_literal_key(key.item(), scope, text) ||

@@ -21,7 +21,7 @@ std::string_view strip_setting(std::string_view text);
 
 /// Returns a hint to append to the error about an invalid setting if its value contains a comment
 /// or is surrounded by whitespace or quotes, and "" otherwise. The hint never shows the value.
-std::string stray_text_hint(std::string_view name, std::string_view value);
+std::string malformed_setting_hint(std::string_view name, std::string_view value);
 
 /// Converts ASCII letters to lowercase, regardless of the locale.
 std::string lower_case(std::string_view text);
@@ -63,7 +63,7 @@ std::optional<Number> parse_number(std::string_view text) {
 /// std::string's inline buffer and needs no allocation, so this function never throws and is safe
 /// to call in the middle of releasing a lock.
 template <class F>
-std::string text_or_oom(const F& make) noexcept {
+std::string text_or_out_of_memory(const F& make) noexcept {
   try {
     return std::string(make());
   } catch (const std::exception&) {

@@ -60,7 +60,7 @@ std::string_view strip_setting(std::string_view text) {
   return is_quoted ? trimmed(text.substr(1, text.size() - 2)) : text;
 }
 
-std::string stray_text_hint(std::string_view name, std::string_view value) {
+std::string malformed_setting_hint(std::string_view name, std::string_view value) {
   value = without_bom_and_newlines(value);
   const bool has_comment = value.find(" #") != value.npos || value.find("\t#") != value.npos;
   const bool has_blanks = trimmed(value) != value;

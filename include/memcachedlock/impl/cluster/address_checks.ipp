@@ -46,7 +46,7 @@ IdsByAddress read_metadata_ids(const std::vector<std::string>& addresses, const 
   for (const std::string& address : addresses) {
     try {
       Server endpoint({address, server.address().port}, options);
-      ids.emplace_back(address, id_of(read_metadata(endpoint, key.text()).metadata));
+      ids.emplace_back(address, metadata_id_of(read_metadata(endpoint, key.text()).metadata));
     } catch (const Error&) {
       // Ignore this address, because clients cannot lock there either.
     }
@@ -135,7 +135,7 @@ bool block_grants_and_check_expired(Server& server, VersionedMetadata versioned,
     return age >=
            with_clock_drift(std::max(versioned.parsed->max_lease, max_lease_from_notification));
   }
-  write_unconfirmed_marker(server, key.text(), versioned.cas.id, server.clock().latest_time());
+  write_unconfirmed_marker(server, key.text(), versioned.cas.id, server.clock().max_current_time());
   return false;
 }
 
@@ -214,7 +214,7 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
       continue;  // Clients cannot lock on a failing server either, so it is harmless.
     }
     if (incarnations.record_and_check_reappeared(snapshot.incarnation) ||
-        metadata_ids.record_and_check_reappeared(id_of(snapshot.metadata))) {
+        metadata_ids.record_and_check_reappeared(metadata_id_of(snapshot.metadata))) {
       membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "

@@ -204,7 +204,7 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
   // marker item, so that acquires wait no longer than that. Without the marker, they may wait for
   // the longest lease in the metadata, which includes leases that began after the restart. Skip a
   // server without compare-and-swap (CAS id 0), which is about to be rejected.
-  const bool did_create_metadata = id != 0 && id_of(snapshot.metadata) == id;
+  const bool did_create_metadata = id != 0 && metadata_id_of(snapshot.metadata) == id;
   if (did_create_metadata && snapshot.metadata->cas.id != 0)
     note_earlier_lease(server, key.text(), id, earlier_max_lease, MarkerWriterRole::creator);
   return snapshot;

@@ -110,7 +110,9 @@ std::optional<MemcachedClient> default_client() noexcept {
 
 }  // namespace detail
 
-void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen_limit = threads; }
+void set_thread_limit(std::size_t threads) noexcept {
+  detail::PoolBudget::configured_thread_limit = threads;
+}
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
   auto replacement = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
@@ -122,14 +124,14 @@ void set_default_client(const std::optional<MemcachedClient>& client) {
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)
     : cluster_(make_cluster(servers, validated_options(std::move(options)))) {
-  ++cluster_->client_objects;
+  ++cluster_->client_object_count;
 }
 
-MemcachedClient::~MemcachedClient() { --cluster_->client_objects; }
+MemcachedClient::~MemcachedClient() { --cluster_->client_object_count; }
 
 MemcachedClient::MemcachedClient(const MemcachedClient& replacement) noexcept
     : cluster_(replacement.cluster_) {
-  ++cluster_->client_objects;
+  ++cluster_->client_object_count;
 }
 
 MemcachedClient& MemcachedClient::operator=(const MemcachedClient& replacement) noexcept {

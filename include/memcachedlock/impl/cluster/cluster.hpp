@@ -99,7 +99,7 @@ class Cluster {
   void report_list_change(const Server& server) { membership_tracker_.report_list_change(server); }
 
   /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
-  std::atomic<int> client_objects{0};
+  std::atomic<int> client_object_count{0};
 
  private:
   /// Creates or corrects the server metadata as needed, and returns it once its server list has

@@ -27,7 +27,7 @@ struct Membership {
   const Routing* next = nullptr;
 
   /// Whether one of the lists assigns `key` to `server`.
-  [[nodiscard]] bool is_home(const Server& server, const Key& key) const {
+  [[nodiscard]] bool is_assigned_server(const Server& server, const Key& key) const {
     return &list->server_of(key) == &server ||
            (next != nullptr && &next->server_of(key) == &server);
   }
@@ -142,12 +142,13 @@ struct Placement {
   /// Whether the key must be locked on the server whose metadata this is.
   bool includes_this_server = false;
   /// The server that stores the key under the current (old) list, or null if that is this server.
-  Server* current_home = nullptr;
+  Server* server_in_current_list = nullptr;
   /// The server that stores the key under the new list, or null if that is this server or there is
   /// no new list.
-  Server* next_home = nullptr;
+  Server* server_in_next_list = nullptr;
   [[nodiscard]] bool is_only_this_server() const {
-    return includes_this_server && current_home == nullptr && next_home == nullptr;
+    return includes_this_server && server_in_current_list == nullptr &&
+           server_in_next_list == nullptr;
   }
 };
 

@@ -272,8 +272,8 @@ Placement placement_of(MembershipTracker& membership_tracker, const ServerMetada
       other_server = &home;
     }
   };
-  add_server_from_list(metadata.list, placement.current_home);
-  if (metadata.next) add_server_from_list(*metadata.next, placement.next_home);
+  add_server_from_list(metadata.list, placement.server_in_current_list);
+  if (metadata.next) add_server_from_list(*metadata.next, placement.server_in_next_list);
   return placement;
 }
 

@@ -20,7 +20,7 @@ namespace {
 using std::chrono::milliseconds;
 using std::chrono::seconds;
 
-constexpr seconds check_interval{1};
+constexpr seconds name_check_interval{1};
 constexpr seconds marker_lifetime{10};
 // Identifies the placeholder metadata that blocks locking on a new server. Real metadata never has
 // this fencing epoch, because real epochs are timestamps in nanoseconds.
@@ -64,10 +64,10 @@ class HostnameCheck final : public Scheduler::Task {
       return;
     Server new_server({addresses.front(), server_.port}, options_);
     const auto new_metadata = read_metadata(new_server, {}, limit).metadata;
-    if (id_of(new_metadata) == known_metadata_id_)
+    if (metadata_id_of(new_metadata) == known_metadata_id_)
       return;  // It is the same server at another address.
     Server old_server(address_in_use_, options_);
-    if (id_of(read_metadata(old_server, {}, limit).metadata) != known_metadata_id_) return;
+    if (metadata_id_of(read_metadata(old_server, {}, limit).metadata) != known_metadata_id_) return;
     if (new_metadata &&
         !(new_metadata->parsed && is_repointed_hostname_marker(*new_metadata->parsed))) {
       state_->points_to_other_active_server.store(true);
@@ -167,12 +167,12 @@ bool was_hostname_repointed(Server& server) {
   // Skip the DNS lookup the first time that this server is used, because many processes exit soon
   // afterward and would not benefit from it.
   const bool is_first_use = last == Clock::time_point::min();
-  if (!is_first_use && now < last + check_interval) return false;
+  if (!is_first_use && now < last + name_check_interval) return false;
   if (!state.last_lookup.compare_exchange_strong(last, now) || is_first_use) return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
     (void)server.check_scheduler().schedule(std::make_shared<HostnameCheck>(server),
-                                            {now, now + check_interval});
+                                            {now, now + name_check_interval});
   } catch (const std::exception&) {
     // No thread or memory was available. The next call retries.
   }

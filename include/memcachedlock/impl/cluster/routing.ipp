@@ -56,10 +56,10 @@ const Routing& RoutingCache::routing(std::string_view list) {
     throw InvalidServers(fmt::format("too many servers: {}, but the limit is {}", addresses.size(),
                                      ServerMetadata::max_servers));
   }
-  if (text.size() > ServerMetadata::max_list) {
+  if (text.size() > ServerMetadata::max_list_bytes) {
     throw InvalidServers(
         fmt::format("the list of {} servers is too long: {} bytes, but the limit is {}",
-                    addresses.size(), text.size(), ServerMetadata::max_list));
+                    addresses.size(), text.size(), ServerMetadata::max_list_bytes));
   }
   const auto has_text = [&](const Routing& candidate) { return candidate.text() == text; };
   if (const Routing* const known = routings_.find(has_text)) return *known;

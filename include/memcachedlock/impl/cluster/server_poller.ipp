@@ -124,7 +124,8 @@ class RecoveryProbe final : public Scheduler::Task {
     // keep it alive forever. If each probe repeats expensive work, such as a failing TLS handshake,
     // probing without demand is wasteful.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
-    const bool is_in_use = cluster->client_objects > 0 && is_in_server_lists(*cluster, server_);
+    const bool is_in_use =
+        cluster->client_object_count > 0 && is_in_server_lists(*cluster, server_);
     const bool should_continue =
         (is_in_use && !is_costly_to_retry) || Clock::now() < in_demand_until_.load();
     return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;

@@ -98,7 +98,7 @@ class Connection {
   /// The maximum number of keys in one `gets`, including the key of the server metadata.
   static constexpr std::size_t max_keys = 257;
   /// The bytes that the binary protocol adds to each key.
-  static constexpr std::size_t binary_header = 24;
+  static constexpr std::size_t binary_header_size = 24;
   /// Returns `count` reusable Write objects for building a request. They are valid only until the
   /// next request.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
@@ -155,7 +155,7 @@ class Connection {
   std::unique_ptr<memcached_st, HandleDeleter> handle_;
   // Null without TLS. Declared after `handle_`, which it uses, so that it is destroyed first.
   std::unique_ptr<TlsRelay> relay_;
-  const std::uint64_t number_;
+  const std::uint64_t connection_number_;
   Clock::time_point sent_at_{};
   // When the first response arrived, or max() while the connection is not open.
   Clock::time_point open_since_ = Clock::time_point::max();

@@ -38,7 +38,7 @@ constexpr const char* check_address_hint = "; check the address and ClientOption
 
 // The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
 // TTL. A `cas` with this expiry deletes the item.
-constexpr std::time_t in_the_past = 2'592'001;
+constexpr std::time_t expiry_in_the_past = 2'592'001;
 
 void set_behavior(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t value) {
   if (const auto code = memcached_behavior_set(handle, behavior, value); memcached_failed(code)) {
@@ -74,7 +74,7 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   const void* const instance = memcached_server_instance_by_position(handle, 0);
   int descriptor = -1;
   std::memcpy(&descriptor, static_cast<const char*>(instance) + offset, sizeof descriptor);
-  return is_connection(descriptor, local_port_of(handle), peer) ? descriptor : -1;
+  return has_endpoints(descriptor, local_port_of(handle), peer) ? descriptor : -1;
 }
 
 bool modifies_item(const Connection::Write& request) {
@@ -118,8 +118,8 @@ Failure auth_failure(const ClientOptions& options) {
   return {
       Failure::Kind::auth_failed,
       "rejected the credentials: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
-          stray_text_hint("the user", options.sasl_user) +
-          stray_text_hint("the password", options.sasl_password)};
+          malformed_setting_hint("the user", options.sasl_user) +
+          malformed_setting_hint("the password", options.sasl_password)};
 }
 
 /// Translates a libmemcached error other than a timeout into a Failure. `system_errno` is the errno
@@ -256,8 +256,8 @@ void Connection::write(const Write& request) {
   };
 
   if (request.command == Command::remove || request.command == Command::remove_or_append) {
-    throw_if_failed(
-        memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, request.cas.id));
+    throw_if_failed(memcached_cas(handle, key.data(), key.size(), "", 0, expiry_in_the_past, 0,
+                                  request.cas.id));
   }
   if (request.command == Command::append || request.command == Command::append_or_add ||
       request.command == Command::remove_or_append) {
@@ -300,7 +300,7 @@ void Connection::read_gets_response(const Store& store) {
     const std::string_view name(memcached_result_key_value(found),
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
-    if (!store(name, value, Cas{memcached_result_cas(found), number_, sent_at_})) {
+    if (!store(name, value, Cas{memcached_result_cas(found), connection_number_, sent_at_})) {
       throw Failure(Failure::Kind::bad_response,
                     fmt::format("the server responded with a different key{}", check_address_hint));
     }
@@ -339,14 +339,14 @@ std::span<Connection::Write> Connection::writes(std::size_t count) {
 /// `cas` with an expiry in the past removes only the record that the caller has seen (PROTOCOL.md,
 /// "Rules of releases").
 CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
-  return compare_and_swap(key, "", in_the_past, cas);
+  return compare_and_swap(key, "", expiry_in_the_past, cas);
 }
 
 /// A restart closes all connections. So if this connection read the CAS id itself, or was already
 /// open when the id was read, a command on it can reach only the memcached process that issued the
 /// id.
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
-  return cas.connection == number_ || open_since_ < cas.sent_at;
+  return cas.connection == connection_number_ || open_since_ < cas.sent_at;
 }
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
@@ -404,22 +404,22 @@ void Connection::send_in_tls_records(std::span<const Write> batch,
     if (!modifies_item(*request)) continue;
     const std::size_t write_size = command_overhead + 2 * request->key.size() +
                                    request->log_ops.size() + request->value.size();
-    if (size > 0 && size + write_size > TlsRelay::record_size)
+    if (size > 0 && size + write_size > TlsRelay::max_tls_record_size)
       send_part(request, TlsRelay::Until::sent);
     size += write_size;
   }
 
   // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
   std::size_t size_with_reads = size;
-  for (const std::string_view key : keys) size_with_reads += binary_header + key.size();
-  if (size > 0 && size_with_reads > TlsRelay::record_size)
+  for (const std::string_view key : keys) size_with_reads += binary_header_size + key.size();
+  if (size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
     send_part(batch.end(), TlsRelay::Until::sent);
   send_part(batch.end(), TlsRelay::Until::responded);
 }
 
 template <class F>
 void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
-  if (relay_ && is_open() && size <= TlsRelay::record_size)
+  if (relay_ && is_open() && size <= TlsRelay::max_tls_record_size)
     return relay_->forward_request(std::cref(write), until, socket_timeout_);
   write();
   if (relay_ && until == TlsRelay::Until::sent) relay_->flush(socket_timeout_);
@@ -436,7 +436,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
     : server_(server),
       options_(options),
       handle_(memcached_create(nullptr)),
-      number_(next_connection_number()),
+      connection_number_(next_connection_number()),
       socket_timeout_(options.operation_timeout),
       needs_auth_(!options.sasl_user.empty()) {
   memcached_st* handle = handle_.get();
@@ -550,7 +550,7 @@ void Connection::fail(int code) {
             "no response within {} ms on a new connection; check the host and its firewall, and "
             "whether memcached is hung or expects SASL or another protocol (-B)",
             socket_timeout_.count()));
-    timeout.is_first_request = true;
+    timeout.did_first_request_time_out = true;
     throw timeout;
   }
   throw failure_of(static_cast<memcached_return_t>(code), system_errno, options_, !is_open());
@@ -619,7 +619,7 @@ ClockReading Connection::read_clock() {
   reading.pid = number("pid");
   if (stats.contains("cmd_flush"))
     reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
-  if (reading.time - reading.uptime <= in_the_past) {
+  if (reading.time - reading.uptime <= expiry_in_the_past) {
     throw Failure(Failure::Kind::bad_response,
                   "it was started with its clock in January 1970, so released locks would not be "
                   "freed; set the clock and restart it");

@@ -73,7 +73,7 @@ class ServerClock {
   [[nodiscard]] std::time_t expiry(std::chrono::milliseconds lease) const;
   /// Returns the time, in seconds on the server's clock, at which a lease that begins now expires.
   /// Returns 0 if the time is too late for memcached's absolute expiries (from 2038).
-  [[nodiscard]] std::int64_t end_of(std::chrono::milliseconds lease) const;
+  [[nodiscard]] std::int64_t lease_end_time(std::chrono::milliseconds lease) const;
   /// Stores two expiry times in `record`, one for the holder's lease and one for the whole item.
   /// Returns the expiry to send with the item.
   std::time_t set_end_and_expiry(Record& record, const Lifetime& lifetime) const;
@@ -86,7 +86,7 @@ class ServerClock {
   [[nodiscard]] bool seems_expired(std::int64_t expiry) const;
 
   /// Returns an upper bound on the server's current time, in seconds.
-  [[nodiscard]] std::int64_t latest_time() const;
+  [[nodiscard]] std::int64_t max_current_time() const;
 
   /// Returns the time since 1970 by this host's wall clock. If that clock differs from the server's
   /// by more than 5 s, returns the estimated server time instead, which is accurate to a few
@@ -95,7 +95,7 @@ class ServerClock {
 
   /// The maximum time by which an item outlives its lease because expiry times are estimated and
   /// rounded up. The margin that with_clock_drift() adds is not included.
-  static constexpr std::chrono::seconds max_rounding{15};
+  static constexpr std::chrono::seconds max_expiry_overshoot{15};
 
  private:
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours

@@ -30,7 +30,7 @@ constexpr seconds window_length{60};
 
 // The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
 // because any program can write to the item.
-constexpr std::int64_t last_time = std::numeric_limits<std::int32_t>::max();
+constexpr std::int64_t max_absolute_expiry = std::numeric_limits<std::int32_t>::max();
 constexpr std::time_t max_ttl = 2'592'000;  // memcached treats a higher expiry as an absolute time.
 
 }  // namespace
@@ -101,12 +101,12 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
   const nanoseconds now =
       Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
   const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
-  if (time <= last_time) return static_cast<std::time_t>(time);
+  if (time <= max_absolute_expiry) return static_cast<std::time_t>(time);
   // From 2038 on, the expiry must be a TTL, which a suspension of the server can shorten.
   return static_cast<std::time_t>(std::chrono::ceil<seconds>(lease).count() + 1);
 }
 
-std::int64_t ServerClock::end_of(std::chrono::milliseconds lease) const {
+std::int64_t ServerClock::lease_end_time(std::chrono::milliseconds lease) const {
   const std::time_t end = expiry(lease);
   return end > max_ttl ? end : 0;
 }
@@ -115,14 +115,14 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   std::time_t item = expiry(lifetime.item);
   std::int64_t end = 0;
   if (Entry* const entry = lifetime.holder.empty() ? nullptr : record.find(lifetime.holder)) {
-    entry->end = end = end_of(lifetime.lease);
+    entry->end = end = lease_end_time(lifetime.lease);
   }
   if (item > max_ttl) {
     // The item must not expire before the lease does, but the clock may have advanced between the
-    // calls to expiry() and end_of().
+    // calls to expiry() and lease_end_time().
     item = std::max(item, static_cast<std::time_t>(end));
     // Never move the expiry earlier, because other holders rely on it.
-    item = std::max(item, static_cast<std::time_t>(std::min(record.expiry, last_time)));
+    item = std::max(item, static_cast<std::time_t>(std::min(record.expiry, max_absolute_expiry)));
     record.expiry = item;
   } else {
     record.expiry = 0;
@@ -131,7 +131,7 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
 }
 
 std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
-  return std::chrono::seconds(std::max<std::int64_t>(end - latest_time(), 0));
+  return std::chrono::seconds(std::max<std::int64_t>(end - max_current_time(), 0));
 }
 
 bool ServerClock::seems_expired(std::int64_t expiry) const {
@@ -143,7 +143,7 @@ bool ServerClock::seems_expired(std::int64_t expiry) const {
   return last_reading_.time + elapsed.count() >= expiry;
 }
 
-std::int64_t ServerClock::latest_time() const {
+std::int64_t ServerClock::max_current_time() const {
   const nanoseconds now =
       Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
   return std::chrono::ceil<seconds>(now).count();
@@ -155,7 +155,7 @@ milliseconds ServerClock::wall_clock_now() const {
   if (next_reading_at_.load(std::memory_order_acquire) == Clock::time_point::min())
     return host_time;
   constexpr milliseconds max_difference = seconds(5);
-  const milliseconds server_time = seconds(latest_time()) - seconds(2);
+  const milliseconds server_time = seconds(max_current_time()) - seconds(2);
   return std::chrono::abs(host_time - server_time) <= max_difference ? host_time : server_time;
 }
 

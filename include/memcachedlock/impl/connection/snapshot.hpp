@@ -72,13 +72,14 @@ struct CacheGeneration {
   /// Whether `snapshot` has this generation's metadata id, which proves that no restart or flush
   /// has erased the server's items since. The memcached process may differ, because memcached can
   /// keep its items across a restart (-e).
-  [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
+  [[nodiscard]] bool has_same_metadata_id(const Snapshot& snapshot) const {
     return metadata_id != 0 && metadata_id == of(snapshot).metadata_id;
   }
   /// Whether the server seems to have kept its items up to `snapshot`. Compares the metadata id if
   /// this generation has one, and otherwise checks only that memcached has not restarted.
-  [[nodiscard]] bool continues_in(const Snapshot& snapshot) const {
-    return is_proven_by(snapshot) || (metadata_id == 0 && incarnation == snapshot.incarnation);
+  [[nodiscard]] bool seems_current_in(const Snapshot& snapshot) const {
+    return has_same_metadata_id(snapshot) ||
+           (metadata_id == 0 && incarnation == snapshot.incarnation);
   }
 };
 

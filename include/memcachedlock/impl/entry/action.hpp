@@ -13,11 +13,11 @@ struct AcquireState {
   std::optional<std::size_t> position = {};  ///< our position in the queue, if any
   /// There are expired entries ahead of ours, and this acquire should remove them now.
   bool has_expired_entries = false;
-  bool is_free = false;    ///< the record has no entry
-  bool may_share = false;  ///< the acquire can hold the lock along with the current holders
-  bool is_full = false;    ///< the queue accepts no more waiters
+  bool is_free = false;           ///< the record has no entry
+  bool can_join_holders = false;  ///< the acquire can hold the lock along with the current holders
+  bool is_full = false;           ///< the queue accepts no more waiters
   /// A thread of this process holds the lock and will wake this waiter when it releases.
-  bool is_held_here = false;
+  bool is_held_by_local_thread = false;
   /// False if our last append left the record unchanged, which means that the item is full.
   bool append_can_succeed = true;
   bool may_queue = false;  ///< the acquire may wait in the queue
@@ -42,9 +42,9 @@ constexpr Action next_action(const AcquireState& state) {
   }
   if (state.is_free) return Action::replace_empty_record;
   if (!state.append_can_succeed) return Action::nothing;
-  if (state.may_share) return Action::enqueue;
+  if (state.can_join_holders) return Action::enqueue;
   const bool should_join_queue = state.may_queue && state.may_be_granted_before_timeout &&
-                                 !state.is_full && !state.is_held_here;
+                                 !state.is_full && !state.is_held_by_local_thread;
   return should_join_queue ? Action::enqueue : Action::nothing;
 }
 

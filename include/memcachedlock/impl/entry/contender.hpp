@@ -118,7 +118,7 @@ class Contender {
   /// Whether the request that prefetch() sent for this contender failed. If so, the caller should
   /// go straight to try_acquire(), which throws the error, instead of sending more requests to the
   /// failing server.
-  [[nodiscard]] bool has_failed() const noexcept {
+  [[nodiscard]] bool has_prefetch_failed() const noexcept {
     return prefetch_result_ && prefetch_result_->error;
   }
   /// Releases the locks that prefetch() has acquired for these contenders.
@@ -170,35 +170,35 @@ class Contender {
   /// lock.
   void new_acquisition_id();
 
-  void note_that_we_hold_lock(const Record& found);
+  void note_that_we_hold_lock(const Record& record);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
-  std::optional<Response> write_if_lease_not_valid(const Record& found, const Snapshot& snapshot);
+  std::optional<Response> write_if_lease_not_valid(const Record& record, const Snapshot& snapshot);
   /// Rewrites the record with a `cas` that acknowledges that we got the lock and restarts our
   /// lease.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
   /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
   /// list change, the result may name another server at which to lock the key.
-  Attempt validate_and_complete_grant(const Snapshot& snapshot, Record found,
+  Attempt validate_and_complete_grant(const Snapshot& snapshot, Record record,
                                       Clock::time_point started, std::chrono::milliseconds lease,
                                       GrantConfirmation confirmation);
 
   /// Summarizes a record in which we do not hold the lock, so that next_action() can choose our
   /// next write.
-  [[nodiscard]] AcquireState summarize_record(const Record& found, const Response& response);
-  void record_queued_state(const Record& found, const Response& response,
-                           const AcquireState& state);
+  [[nodiscard]] AcquireState summarize_record(const Record& record, const Response& response);
+  void note_that_we_are_queued(const Record& record, const Response& response,
+                               const AcquireState& state);
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
-  void throw_if_modes_conflict(const Record& found);
-  [[nodiscard]] bool can_join_current_holders(const Record& found) const;
+  void throw_if_modes_conflict(const Record& record);
+  [[nodiscard]] bool can_join_current_holders(const Record& record) const;
   /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
   /// it must refresh its entry.
-  void fill_in_queue_state(const Record& found, AcquireState& state);
-  Response perform_action(Action action, const Record& found, Cas cas);
+  void fill_in_queue_state(const Record& record, AcquireState& state);
+  Response perform_action(Action action, const Record& record, Cas cas);
   Response leave_queue();
-  Contended report_contention(Record found, const AcquireState& state, const Response& response);
+  Contended report_contention(Record record, const AcquireState& state, const Response& response);
   /// Completes the acquire after a notification that we were granted the lock.
   Attempt accept_grant_notice(const GrantNotice& grant);
   /// Whether a waiter that was notified of its grant must acknowledge the grant in memcached before
@@ -217,7 +217,7 @@ class Contender {
   /// While the server list changes, a key is locked at two servers. If both turn out to be the same
   /// memcached instance, removes our second entry and returns true, because the acquire would
   /// otherwise wait for its own first entry.
-  bool withdraw_if_same_server(const Record& found, const Snapshot& snapshot);
+  bool withdraw_if_same_server(const Record& record, const Snapshot& snapshot);
   Attempt check_if_other_server_needed(Granted&& granted, const Admission& admission,
                                        const Placement& placement);
 
@@ -225,7 +225,8 @@ class Contender {
   /// store a fencing token that all these processes use, and remove any entries that only reserved
   /// the lock for this owner. Each call returns the response to the one request that it sent, or
   /// nothing if no request was needed.
-  std::optional<Response> finish_named_owner_acquire(const Record& found, const Snapshot& snapshot);
+  std::optional<Response> finish_named_owner_acquire(const Record& record,
+                                                     const Snapshot& snapshot);
   std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
   static void prefetch_in_one_request(Server& server, std::span<Contender* const> contenders);

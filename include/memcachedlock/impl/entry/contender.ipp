@@ -76,30 +76,32 @@ bool should_assume_out_of_memory(const RoutedLock& lock, int retries) {
 }
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
-bool needs_rewrite(const Record& found, const RoutedLock& lock) {
+bool needs_rewrite(const Record& record, const RoutedLock& lock) {
   const milliseconds needed_item_lifetime =
-      min_lifetime(*lock, lock->first_lease.length) + confirmation_grace;
+      min_item_ttl(*lock, lock->first_lease.length) + grant_ack_grace_period;
   const bool expires_soon =
-      found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed_item_lifetime);
-  return expires_soon || found.needs_compaction();
+      record.expiry != 0 &&
+      record.expiry < lock.server().clock().lease_end_time(needed_item_lifetime);
+  return expires_soon || record.needs_compaction();
 }
 
 /// Records the length of the log, and whether there is room for another holder, as hints for this
 /// process's next acquires of the key.
-void update_key_stats(const Record& found, const RoutedLock& lock,
+void update_key_stats(const Record& record, const RoutedLock& lock,
                       const std::string& acquisition_id) {
   const bool is_shared = lock->capacity != exclusive;
   // Extending the item's TTL needs a `cas`, which fails while other clients keep appending. So when
   // the item is about to expire, new acquires pause briefly to let that `cas` succeed.
-  const bool expires_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
-                            found.expiry <= lock.server().clock().end_of(lock->options.timeout);
-  lock->stats.note_record_size(found);
+  const bool expires_soon =
+      is_shared && record.entries.size() > 1 && record.expiry != 0 &&
+      record.expiry <= lock.server().clock().lease_end_time(lock->options.timeout);
+  lock->stats.note_record_size(record);
   if (expires_soon) lock->stats.note_near_expiry();
   if (!is_shared) return;
   const std::size_t other_entry_count =
-      found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
-  const bool has_room = other_entry_count > 0 && found.entries.size() < max_record_entries &&
-                        (found.has_room_for(lock->capacity) || found.holds(acquisition_id));
+      record.entries.size() - (record.includes(acquisition_id) ? 1 : 0);
+  const bool has_room = other_entry_count > 0 && record.entries.size() < max_record_entries &&
+                        (record.has_room_for(lock->capacity) || record.holds(acquisition_id));
   lock->stats.note_free_capacity(lock.item_hash(), has_room ? lock->capacity : 0);
 }
 
@@ -117,21 +119,21 @@ bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::
 /// exclusive, because otherwise we may be waiting for other processes too.
 bool will_wake_local_waiters(const Entry& holder, const LockSpec& spec) {
   if (!belongs_to_this_process(holder.acquisition_id) ||
-      !spec.stats.was_held_with_server_list(spec.list_hash))
+      !spec.stats.was_held_with_server_list(spec.server_list_hash))
     return false;
   return holder.confirmed && !holder.reserved && holder.capacity == exclusive;
 }
 
-Contention contention_of(const Record& found, const AcquireState& state, Clock::duration round_trip,
-                         bool is_notifiable) {
-  assert(!found.entries.empty());
-  const Entry& holder = found.entries.front();
+Contention contention_of(const Record& record, const AcquireState& state,
+                         Clock::duration round_trip, bool is_notifiable) {
+  assert(!record.entries.empty());
+  const Entry& holder = record.entries.front();
   return {.holder = fmt::format("{}:{}", holder.acquisition_id, holder.count),
-          .hold = found.hold,
+          .hold = record.hold,
           .round_trip = round_trip,
           .queue_position = state.position,
-          .local = state.is_held_here,
-          .notifiable = is_notifiable};
+          .local = state.is_held_by_local_thread,
+          .can_be_notified = is_notifiable};
 }
 
 /// Returns the exception that is being handled. A library Error is recreated to name `key`, because
@@ -165,14 +167,14 @@ Contender::Attempt Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
   // Write nothing if the server is known to have restarted so recently that no lock may be granted.
   // A restart that we do not know about yet is detected later, from the response. Skip this check
   // after a failed prefetch, because it could contact the failing server again.
-  if (!has_failed()) {
+  if (!has_prefetch_failed()) {
     const Admission admission = spec().cluster->prepare(routed_lock().server(), spec().key,
                                                         spec().options.timeout, restart_guard_);
     if (!admission.is_admitted) {
       dequeue_async();
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
-    writer_.set_admitted_generation(admission.cache_generation);
+    writer_.set_checked_cache_generation(admission.cache_generation);
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.
@@ -209,8 +211,8 @@ Response Contender::send_first_request() {
 
   // Append without reading first only if the item was recently seen to be a lock record. Otherwise
   // the append could corrupt another application's item (PROTOCOL.md, "Rules of the record").
-  const bool expects_queue =
-      may_queue() && stats.contended() && stats.is_known_record(routed_lock().item_hash());
+  const bool expects_queue = may_queue() && stats.contended() &&
+                             stats.is_item_known_as_lock_record(routed_lock().item_hash());
   if (expects_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
     return writer_.enqueue(begin_wait());
 
@@ -254,19 +256,19 @@ Contender::Attempt Contender::process_response(Response response) {
     }
 
     // If our last request removed an entry, the waiters behind that entry may now hold the lock.
-    Record found = parse_response(response);
+    Record record = parse_response(response);
     if (last_action == Action::remove_expired || last_action == Action::dequeue)
-      server.notifier().notify_holders(found, response.snapshot, writer_.acquisition_id());
+      server.notifier().notify_holders(record, response.snapshot, writer_.acquisition_id());
     last_action = Action::nothing;
 
     // Fast path: we hold the lock. Measure the lease from when our write was sent, because the
     // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
     // leases").
-    if (found.holds(writer_.acquisition_id())) {
-      note_that_we_hold_lock(found);
-      auto next = write_if_lease_not_valid(found, response.snapshot);
+    if (record.holds(writer_.acquisition_id())) {
+      note_that_we_hold_lock(record);
+      auto next = write_if_lease_not_valid(record, response.snapshot);
       if (!next) {
-        return validate_and_complete_grant(response.snapshot, std::move(found),
+        return validate_and_complete_grant(response.snapshot, std::move(record),
                                            writer_.written().started, writer_.lease(),
                                            GrantConfirmation::done);
       }
@@ -274,15 +276,16 @@ Contender::Attempt Contender::process_response(Response response) {
       continue;
     }
 
-    if (withdraw_if_same_server(found, response.snapshot)) return SameServer{};
+    if (withdraw_if_same_server(record, response.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const AcquireState state = summarize_record(found, response);
+    const AcquireState state = summarize_record(record, response);
     last_action = next_action(state);
     if (last_action == Action::refresh_wait && refresh_count++ == max_wait_refreshes)
       last_action = Action::nothing;
-    if (last_action == Action::nothing) return report_contention(std::move(found), state, response);
-    response = perform_action(last_action, found, response.snapshot.lock->cas);
+    if (last_action == Action::nothing)
+      return report_contention(std::move(record), state, response);
+    response = perform_action(last_action, record, response.snapshot.lock->cas);
   }
   throw ServerError(fmt::format("the lock \"{}\" at {} was modified concurrently during every "
                                 "attempt: reduce the number of clients that wait for it",
@@ -292,20 +295,20 @@ Contender::Attempt Contender::process_response(Response response) {
 
 Record Contender::parse_response(Response& response) {
   const Snapshot& snapshot = response.snapshot;
-  std::optional<Record> found = writer_.take_record(response);
-  if (!found) {
+  std::optional<Record> record = writer_.take_record(response);
+  if (!record) {
     forget();
-    spec().stats.forget_record();
+    spec().stats.forget_item_is_lock_record();
     raise_unreadable_item(spec().key, routed_lock().server(), snapshot.lock->value);
   }
 
   // A record that we have just written ourselves says nothing about other clients.
   if (!snapshot.matches_sent_value) {
-    spec().stats.learn(found->hold);
-    spec().stats.note_record(routed_lock().item_hash());
+    spec().stats.learn(record->hold);
+    spec().stats.note_item_is_lock_record(routed_lock().item_hash());
   }
-  update_key_stats(*found, routed_lock(), writer_.acquisition_id());
-  return *std::move(found);
+  update_key_stats(*record, routed_lock(), writer_.acquisition_id());
+  return *std::move(record);
 }
 
 /// Cleans up after a failed attempt. A waiter that will retry keeps its place in the queue.
@@ -319,7 +322,7 @@ void Contender::clean_up_after_error(const std::exception& error) {
     return adopt_queue_entry(writer_.take_acquisition_id());
   }
 
-  if (is_in_record_ || writer_.may_have_stored())
+  if (is_in_record_ || writer_.may_have_stored_entry())
     schedule_removal(routed_lock(), writer_.acquisition_id());
   forget();
 }
@@ -332,8 +335,8 @@ void Contender::new_acquisition_id() {
 
 // When the record shows us as a holder
 
-void Contender::note_that_we_hold_lock(const Record& found) {
-  const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
+void Contender::note_that_we_hold_lock(const Record& record) {
+  const bool was_granted = is_in_record_ && !record.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
   if (was_granted && queue_wait_.mark_grant_seen())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
@@ -343,15 +346,15 @@ void Contender::note_that_we_hold_lock(const Record& found) {
 /// "Rules of leases"). If a check fails, sends a write that fixes the problem and returns its
 /// response. An uncontended acquire needs no such write, unless several processes share its owner
 /// name.
-std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
+std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
                                                             const Snapshot& snapshot) {
-  assert(found.holds(writer_.acquisition_id()));
-  const Entry& own = *found.find(writer_.acquisition_id());
+  assert(record.holds(writer_.acquisition_id()));
+  const Entry& our_entry = *record.find(writer_.acquisition_id());
   const EntryWriter::LastWrite& written = writer_.written();
   const milliseconds lease = writer_.lease();
-  const bool item_lasts = found.outlasts(own, written.with_expiry);
+  const bool item_outlives_lease = record.item_outlives_entry(our_entry, written.did_set_item_ttl);
   const bool shows_our_write =
-      own.count >= written.count && (written.is_bounded || !own.is_bounded());
+      our_entry.count >= written.count && (written.is_bounded || !our_entry.is_bounded());
   const bool was_flag_already_seen_cleared = was_bounded_flag_seen_cleared_;
   was_bounded_flag_seen_cleared_ = shows_our_write && !written.is_bounded;
 
@@ -359,13 +362,14 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
   // If ours failed but another client has extended the TTL far enough, append a renewal instead,
   // because an append cannot fail on a concurrent write.
   if (!shows_our_write) {
-    const bool lost_cas_race = written.with_expiry && found.expiry != 0 && item_lasts;
-    return lost_cas_race ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
+    const bool lost_cas_race =
+        written.did_set_item_ttl && record.expiry != 0 && item_outlives_lease;
+    return lost_cas_race ? writer_.extend(our_entry, lease) : rewrite_with_lease(record, snapshot);
   }
 
   // Renew the entry if we have not yet acknowledged that we got the lock, or if its stored expiry
   // time is earlier than the one that we wrote.
-  if (!own.confirmed || own.end < written.end) return writer_.extend(own, lease);
+  if (!our_entry.confirmed || our_entry.end < written.end) return writer_.extend(our_entry, lease);
 
   // Waiters time our lease from when they see our entry's `count` change, whereas we time it from
   // our latest write. If an earlier write got no response, the change may come from that write, so
@@ -373,14 +377,15 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& found,
   // to use the stored expiry time instead, and we repeat it until two consecutive responses show
   // that it took effect (PROTOCOL.md, "Rules of watched leases").
   if (writer_.unacked_writes() > 0 && !was_flag_already_seen_cleared)
-    return writer_.extend(own, lease);
+    return writer_.extend(our_entry, lease);
 
   // Either the item would expire during our lease, or the lease duration stored in our entry is too
   // short, so that waiters would remove the entry early. Both can be fixed only by rewriting the
   // record.
-  if (!item_lasts || !own.allows(lease)) return rewrite_with_lease(found, snapshot);
+  if (!item_outlives_lease || !our_entry.allows_lease_of(lease))
+    return rewrite_with_lease(record, snapshot);
 
-  if (lock_request().owner.is_named()) return finish_named_owner_acquire(found, snapshot);
+  if (lock_request().owner.is_named()) return finish_named_owner_acquire(record, snapshot);
   return std::nullopt;
 }
 
@@ -393,11 +398,11 @@ Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) 
   return writer_.replace(std::move(record), snapshot.lock->cas);
 }
 
-Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapshot, Record found,
+Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapshot, Record record,
                                                           Clock::time_point started,
                                                           milliseconds lease,
                                                           GrantConfirmation confirmation) {
-  assert(snapshot.lock && found.includes(writer_.acquisition_id()));
+  assert(snapshot.lock && record.includes(writer_.acquisition_id()));
   const bool confirmed = confirmation == GrantConfirmation::done;
   queue_wait_.end();
 
@@ -406,30 +411,32 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
   // sent. If the threads can pass the lock without contacting memcached, it begins now, so that a
   // slow response does not use it up.
   const bool cohort_starts_at_request = confirmed && !spec().may_reuse_entry();
-  if (cohort_.passes == 0) cohort_.since = cohort_starts_at_request ? started : Clock::now();
+  if (cohort_.hand_over_count == 0)
+    cohort_.since = cohort_starts_at_request ? started : Clock::now();
 
   // The server metadata was read together with the record. It shows whether all clients use our
   // server list, and whether the server was restarted or flushed (PROTOCOL.md, "Rules of the server
   // list").
-  const Admission now = routed_lock().admit(snapshot, restart_guard_);
+  const Admission admission = routed_lock().admit(snapshot, restart_guard_);
 
   // If the server has restarted since the record was read, our entry is gone. Otherwise, store a
   // marker which says that the server has granted a lock, so that holders from before a restart no
   // longer restore their locks. That write returns false if it finds that the server has restarted
   // in the meantime.
-  bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
-  if (!is_gone && now.is_admitted)
-    is_gone = !write_granted_marker(routed_lock().server(), spec().key.text(), now);
+  bool was_lost_in_restart = admission.cache_generation.incarnation != snapshot.incarnation;
+  if (!was_lost_in_restart && admission.is_admitted)
+    was_lost_in_restart =
+        !write_granted_marker(routed_lock().server(), spec().key.text(), admission);
 
   // From here on, `granted` owns the entry and is responsible for removing it.
-  const Placement placement = home_servers_.placement(*now.metadata);
-  const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(now);
+  const Placement placement = home_servers_.placement(*admission.metadata);
+  const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(admission);
   Granted granted{.lock = routed_lock(),
                   .acquisition_id = writer_.take_acquisition_id(),
-                  .record = std::move(found),
+                  .record = std::move(record),
                   .cas = snapshot.lock->cas,
-                  .home = HomeServer(routed_lock().server(), now.metadata),
-                  .incarnation = now.cache_generation.incarnation,
+                  .home = HomeServer(routed_lock().server(), admission.metadata),
+                  .incarnation = admission.cache_generation.incarnation,
                   .fencing_epoch = fencing_epoch,
                   .started = started,
                   .lease = lease,
@@ -441,25 +448,26 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
 
   // Release the lock again if the server has restarted, may not grant locks yet after an earlier
   // restart, or responded so late that the caller would lose the lease immediately.
-  if (is_gone || !now.is_admitted || granted.is_nearly_expired()) {
+  if (was_lost_in_restart || !admission.is_admitted || granted.is_nearly_expired()) {
     granted.remove_now();
-    if (!now.is_admitted) return BlockedByGuard{now.retry_at, now.is_restart_pause};
+    if (!admission.is_admitted)
+      return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     return Contended{};
   }
 
   // Fast path: no server list change is in progress, so the key needs no other server.
   if (granted.needs_no_other_server && !home_servers_.first()) return granted;
-  return check_if_other_server_needed(std::move(granted), now, placement);
+  return check_if_other_server_needed(std::move(granted), admission, placement);
 }
 
 // When another client holds the lock
 
-AcquireState Contender::summarize_record(const Record& found, const Response& response) {
-  AcquireState at;
-  at.position = found.queue_position(writer_.acquisition_id());
-  if (at.position) {
-    at.is_newly_queued = !queue_wait_.has_polled();
-    record_queued_state(found, response, at);
+AcquireState Contender::summarize_record(const Record& record, const Response& response) {
+  AcquireState state;
+  state.position = record.queue_position(writer_.acquisition_id());
+  if (state.position) {
+    state.is_newly_queued = !queue_wait_.has_polled();
+    note_that_we_are_queued(record, response, state);
   } else {
     // Our entry is not in the record, but it may have been granted the lock and removed without our
     // noticing. Switch to a new id, so that a late notification of that grant cannot be mistaken
@@ -469,26 +477,28 @@ AcquireState Contender::summarize_record(const Record& found, const Response& re
 
   // Expired entries are about to be removed, so they must not cause a mode conflict or count toward
   // the length of the queue.
-  const bool defers_to_earlier_waiters = at.position || last_read_result_ == LastReadResult::full;
-  expired_entries_.find(found, writer_.acquisition_id(), defers_to_earlier_waiters);
-  at.has_expired_entries = expired_entries_.has_entries_to_remove();
-  if (!at.has_expired_entries && !expired_entries_.has_seen_expired_entries())
-    throw_if_modes_conflict(found);
-  at.is_free = found.entries.empty();
-  if (at.has_expired_entries || at.is_free) return at;
+  const bool defers_to_earlier_waiters =
+      state.position || last_read_result_ == LastReadResult::full;
+  expired_entries_.find(record, writer_.acquisition_id(), defers_to_earlier_waiters);
+  state.has_expired_entries = expired_entries_.has_entries_to_remove();
+  if (!state.has_expired_entries && !expired_entries_.has_seen_expired_entries())
+    throw_if_modes_conflict(record);
+  state.is_free = record.entries.empty();
+  if (state.has_expired_entries || state.is_free) return state;
 
-  at.may_share = can_join_current_holders(found);
+  state.can_join_holders = can_join_current_holders(record);
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
-  at.append_can_succeed = cas_id_before_enqueue_ != response.snapshot.lock->cas.id;
-  const bool will_share_with_holders = !at.position && at.may_share && at.append_can_succeed;
-  if (!will_share_with_holders) fill_in_queue_state(found, at);
-  return at;
+  state.append_can_succeed = cas_id_before_enqueue_ != response.snapshot.lock->cas.id;
+  const bool will_share_with_holders =
+      !state.position && state.can_join_holders && state.append_can_succeed;
+  if (!will_share_with_holders) fill_in_queue_state(record, state);
+  return state;
 }
 
-void Contender::record_queued_state(const Record& found, const Response& response,
-                                    const AcquireState& state) {
+void Contender::note_that_we_are_queued(const Record& record, const Response& response,
+                                        const AcquireState& state) {
   is_in_record_ = true;
-  queue_wait_.record_poll(found, *found.find(writer_.acquisition_id()), response,
+  queue_wait_.record_poll(record, *record.find(writer_.acquisition_id()), response,
                           writer_.written());
 
   // If we are the first waiter, send the holder a datagram to say so. When the holder unlocks, it
@@ -496,37 +506,37 @@ void Contender::record_queued_state(const Record& found, const Response& respons
   Server& server = routed_lock().server();
   const bool has_become_first = state.is_newly_queued && state.position == 0U;
   if (has_become_first && server.notifier().is_on())
-    server.notifier().socket().notify_of_waiter(found.entries.front());
+    server.notifier().socket().notify_of_waiter(record.entries.front());
 }
 
-void Contender::throw_if_modes_conflict(const Record& found) {
-  if (is_mode_compatible(found, lock_request())) return;
+void Contender::throw_if_modes_conflict(const Record& record) {
+  if (is_mode_compatible(record, lock_request())) return;
   if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
   forget();
-  raise_mode_conflict(found, lock_request());
+  raise_mode_conflict(record, lock_request());
 }
 
-bool Contender::can_join_current_holders(const Record& found) const {
+bool Contender::can_join_current_holders(const Record& record) const {
   const OwnerId& owner = lock_request().owner;
-  if (owner.is_named() && found.is_held_by(owner.word(), spec().capacity)) return true;
-  return found.entries.size() < max_record_entries && found.has_room_for(spec().capacity);
+  if (owner.is_named() && record.is_held_by(owner.word(), spec().capacity)) return true;
+  return record.entries.size() < max_record_entries && record.has_room_for(spec().capacity);
 }
 
-void Contender::fill_in_queue_state(const Record& found, AcquireState& state) {
-  const bool is_record_full = !state.position && found.entries.size() >= max_record_entries;
-  state.is_full = is_record_full || state.position.value_or(found.waiters()) >= max_queued_waiters;
-  state.is_held_here =
-      queue_join_policy_.in_local_queue && will_wake_local_waiters(found.entries.front(), spec());
+void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
+  const bool is_record_full = !state.position && record.entries.size() >= max_record_entries;
+  state.is_full = is_record_full || state.position.value_or(record.waiters()) >= max_queued_waiters;
+  state.is_held_by_local_thread =
+      queue_join_policy_.in_local_queue && will_wake_local_waiters(record.entries.front(), spec());
   state.may_queue = may_queue();
   state.may_be_granted_before_timeout =
-      state.may_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, found.waiters());
+      state.may_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, record.waiters());
 
   // Other clients presume a waiter dead, and remove it, if it does not write to its entry within
   // `refresh_period`. So refresh our entry after half of that time.
   if (state.position) {
     const milliseconds refresh_period =
         std::min(queue_wait_.entry_lifetime(), expired_entries_.max_time_without_write());
-    state.needs_refresh = needs_rewrite(found, routed_lock()) ||
+    state.needs_refresh = needs_rewrite(record, routed_lock()) ||
                           Clock::now() >= writer_.written().started + refresh_period / 2;
   }
 
@@ -534,12 +544,12 @@ void Contender::fill_in_queue_state(const Record& found, AcquireState& state) {
     last_read_result_ = LastReadResult::full;
     return;
   }
-  spec().stats.note_contention(found.waiters());
-  last_read_result_ =
-      state.is_held_here ? LastReadResult::held_by_local_thread : LastReadResult::contended;
+  spec().stats.note_contention(record.waiters());
+  last_read_result_ = state.is_held_by_local_thread ? LastReadResult::held_by_local_thread
+                                                    : LastReadResult::contended;
 }
 
-Response Contender::perform_action(Action action, const Record& found, Cas cas) {
+Response Contender::perform_action(Action action, const Record& record, Cas cas) {
   switch (action) {
     case Action::enqueue: {
       Response response =
@@ -550,12 +560,12 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
       return response;
     }
     case Action::refresh_wait:
-      if (needs_rewrite(found, routed_lock())) return writer_.replace(found, cas);
-      return writer_.extend(*found.find(writer_.acquisition_id()),
+      if (needs_rewrite(record, routed_lock())) return writer_.replace(record, cas);
+      return writer_.extend(*record.find(writer_.acquisition_id()),
                             queue_wait_.raise_lifetime_for_refresh());
     case Action::remove_expired:
-      expired_entries_.warn_if_holder_expired(found);
-      if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(found, cas.id))
+      expired_entries_.warn_if_holder_expired(record);
+      if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(record, cas.id))
         return writer_.replace(*std::move(pruned_record), cas);
       return writer_.append(expired_entries_.removal_log_ops());
     case Action::replace_empty_record:
@@ -577,14 +587,14 @@ Response Contender::leave_queue() {
   return response;
 }
 
-Contender::Contended Contender::report_contention(Record found, const AcquireState& state,
+Contender::Contended Contender::report_contention(Record record, const AcquireState& state,
                                                   const Response& response) {
-  if (may_queue()) warn_of_slow_holder(routed_lock(), found.entries.front());
+  if (may_queue()) warn_of_slow_holder(routed_lock(), record.entries.front());
 
   const bool is_notifiable = state.position && queue_wait_.is_notifiable();
-  Contended result{contention_of(found, state, Clock::now() - response.sent_at, is_notifiable)};
+  Contended result{contention_of(record, state, Clock::now() - response.sent_at, is_notifiable)};
   result.contention.latest_poll_time = expired_entries_.latest_poll_time();
-  last_contended_record_.emplace(std::move(found), response.snapshot.lock->cas);
+  last_contended_record_.emplace(std::move(record), response.snapshot.lock->cas);
   return result;
 }
 
@@ -593,17 +603,17 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
 ///
 /// With a fail-open lock, the waiter may instead use the lock immediately, while a background
 /// thread sends the acknowledgment. Other clients give a new holder one lease duration, up to 2 s
-/// (`confirmation_grace`), to acknowledge before they remove it. So until then, we rely on a lease
-/// of at most that length. We measure it from our last poll, which certainly preceded the grant
-/// (PROTOCOL.md, "Rules of notifications").
+/// (`grant_ack_grace_period`), to acknowledge before they remove it. So until then, we rely on a
+/// lease of at most that length. We measure it from our last poll, which certainly preceded the
+/// grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
-  auto found = Record::parse(grant.record);
-  const Entry* const our_entry = found ? found->find(writer_.acquisition_id()) : nullptr;
+  auto record = Record::parse(grant.record);
+  const Entry* const our_entry = record ? record->find(writer_.acquisition_id()) : nullptr;
   if (our_entry == nullptr) return process_response(writer_.read());
 
   is_in_record_ = true;
   (void)queue_wait_.mark_grant_seen();
-  spec().stats.learn(found->hold);
+  spec().stats.learn(record->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = queue_wait_.lease_from_notification(grant, *our_entry, writer_.lease());
@@ -614,10 +624,10 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   // release does not delete the whole record. The placeholder is never written to the server,
   // because this grant has no usable CAS id.
   if (!grant.alone) {
-    found->entries.push_back(entry_of(lock_request(), "others"));
-    found->entries.back().capacity = exclusive;
+    record->entries.push_back(entry_of(lock_request(), "others"));
+    record->entries.back().capacity = exclusive;
   }
-  return validate_and_complete_grant(lease->snapshot, *std::move(found), lease->started,
+  return validate_and_complete_grant(lease->snapshot, *std::move(record), lease->started,
                                      lease->length, GrantConfirmation::pending);
 }
 
@@ -651,11 +661,12 @@ Contender::Attempt Contender::receive(Handoff handoff) {
 
   // Nothing may throw before `writer_` knows the entry's acquisition id, because the error handling
   // needs that id to remove the entry from memcached.
-  writer_.take_over(
-      std::move(handoff.acquisition_id),
-      {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
+  writer_.take_over(std::move(handoff.acquisition_id),
+                    {.started = handoff.started,
+                     .end = handoff.end,
+                     .did_set_item_ttl = handoff.did_set_item_ttl});
   writer_.set_lease(handoff.lease);
-  writer_.set_admitted_generation(CacheGeneration::of(handoff.snapshot));
+  writer_.set_checked_cache_generation(CacheGeneration::of(handoff.snapshot));
   is_in_record_ = true;
   cohort_ = handoff.cohort;
 
@@ -685,7 +696,7 @@ void Contender::forget() noexcept {
 
 void Contender::dequeue_async() noexcept {
   const bool has_response = prefetch_result_ && !prefetch_result_->error;
-  bool may_be_stored = is_in_record_ || writer_.may_have_stored();
+  bool may_be_stored = is_in_record_ || writer_.may_have_stored_entry();
 
   // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
   // nothing to remove.
@@ -755,7 +766,8 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
     // Fast path: the server has not been restarted or flushed since this acquire last checked.
     const Snapshot& snapshot = response.snapshot;
     const bool may_have_been_reset = needs_restart_guard_check(snapshot);
-    if (!may_have_been_reset && snapshot.incarnation == writer_.admitted_generation().incarnation)
+    if (!may_have_been_reset &&
+        snapshot.incarnation == writer_.checked_cache_generation().incarnation)
       return std::nullopt;
 
     if (may_have_been_reset) withdraw_entry(response);
@@ -766,7 +778,7 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
 
-    writer_.set_admitted_generation(admission.cache_generation);
+    writer_.set_checked_cache_generation(admission.cache_generation);
     if (!may_have_been_reset) return std::nullopt;
     response = writer_.read_with_metadata();
   }
@@ -775,21 +787,21 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
 
 bool Contender::needs_restart_guard_check(const Snapshot& snapshot) const {
   return restart_guard_ != RestartGuard::off && snapshot.includes_metadata &&
-         !writer_.admitted_generation().is_proven_by(snapshot);
+         !writer_.checked_cache_generation().has_same_metadata_id(snapshot);
 }
 
 void Contender::withdraw_entry(Response& response) {
   is_in_record_ = false;  // so that clean_up_after_error() does not keep the entry after an error
   if (const std::optional<Item>& item = response.snapshot.lock) {
-    if (Record found = parse_response(response); found.includes(writer_.acquisition_id()))
-      remove_entry(routed_lock().server(), spec().key, writer_.acquisition_id(), found, item->cas);
+    if (Record record = parse_response(response); record.includes(writer_.acquisition_id()))
+      remove_entry(routed_lock().server(), spec().key, writer_.acquisition_id(), record, item->cas);
   }
   new_acquisition_id();
 }
 
 // During a server list change (PROTOCOL.md, "Rules of server list changes")
 
-bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& snapshot) {
+bool Contender::withdraw_if_same_server(const Record& record, const Snapshot& snapshot) {
   // Process changed server metadata here, so that the client learns of a server list change even
   // while it waits. Otherwise the metadata would be examined only once the lock is granted.
   Server& server = routed_lock().server();
@@ -799,7 +811,7 @@ bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& sna
   if (has_metadata_changed) (void)routed_lock().admit(snapshot, RestartGuard::off);
   if (!home_servers_.is_same_as_first_server(snapshot.metadata)) return false;
 
-  if (!found.includes(writer_.acquisition_id())) forget();
+  if (!record.includes(writer_.acquisition_id())) forget();
   dequeue_async();
   return true;
 }
@@ -827,33 +839,34 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
       !placement.includes_this_server &&
       spec().cluster->precedes(admission.metadata->list, routed_lock().server(),
                                routed_lock().membership());
-  const bool must_lock_other_server_first =
-      placement.includes_this_server || placement.next_home != nullptr || server_has_older_list;
-  if (placement.current_home != nullptr && must_lock_other_server_first) {
+  const bool must_lock_other_server_first = placement.includes_this_server ||
+                                            placement.server_in_next_list != nullptr ||
+                                            server_has_older_list;
+  if (placement.server_in_current_list != nullptr && must_lock_other_server_first) {
     granted.remove_now();
-    return NeedsOtherServerFirst{placement.current_home};
+    return NeedsOtherServerFirst{placement.server_in_current_list};
   }
 
   if (placement.includes_this_server)
     return NeedsSecondServer{.first = std::move(granted),
-                             .other = placement.next_home,
+                             .other = placement.server_in_next_list,
                              .floor = admission.metadata->floor};
   return NeedsSecondServer{.first = std::move(granted),
-                           .other = placement.current_home,
+                           .other = placement.server_in_current_list,
                            .is_first_server_obsolete = true};
 }
 
 // Named owners, which several processes share (OwnerId::named())
 
-std::optional<Response> Contender::finish_named_owner_acquire(const Record& found,
+std::optional<Response> Contender::finish_named_owner_acquire(const Record& record,
                                                               const Snapshot& snapshot) {
-  const Entry& our_entry = *found.find(writer_.acquisition_id());
+  const Entry& our_entry = *record.find(writer_.acquisition_id());
   if (!our_entry.fence) return propose_fencing_token(snapshot);
 
   // A reservation keeps the lock for an owner that is not using it. The owner holds the lock again
   // now, so remove its reservations.
   std::string log_ops;
-  for (const Entry& holder : std::span(found.entries).first(found.holders())) {
+  for (const Entry& holder : std::span(record.entries).first(record.holders())) {
     const bool has_same_owner =
         holder.owner() == our_entry.owner() && holder.capacity == our_entry.capacity;
     if (holder.reserved && has_same_owner)
@@ -912,7 +925,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
         spec.cluster->prepare(server, spec.key, spec.options.timeout, contender->restart_guard_);
     if (!admission.is_admitted || contender->is_in_record_) continue;
 
-    contender->writer_.set_admitted_generation(admission.cache_generation);
+    contender->writer_.set_checked_cache_generation(admission.cache_generation);
     contender->writer_.set_lease(contender->routed_lock().first_lease());
     if (contender->writer_.acquisition_id().empty()) contender->writer_.new_acquisition_id();
     requests.push_back(contender->writer_.prepare_add());

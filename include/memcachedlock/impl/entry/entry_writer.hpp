@@ -52,13 +52,13 @@ class EntryWriter {
   void retire_acquisition_id() noexcept;
   [[nodiscard]] std::string&& take_acquisition_id() noexcept { return std::move(acquisition_id_); }
   /// Whether a request was sent that may have stored the entry.
-  [[nodiscard]] bool may_have_stored() const noexcept { return may_have_stored_entry_; }
+  [[nodiscard]] bool may_have_stored_entry() const noexcept { return may_have_stored_entry_; }
 
   struct LastWrite {
     Clock::time_point started{};
     std::int64_t end = 0;
     std::uint64_t count = 0;
-    bool with_expiry = false;  ///< the write also set the TTL of the lock's item
+    bool did_set_item_ttl = false;  ///< the write also set the TTL of the lock's item
     /// Whether the write promised that the lease is no longer than the duration stored in the
     /// entry. A write that withdraws this promise has taken effect only once Entry::is_bounded() is
     /// false for the entry that is read back.
@@ -75,11 +75,11 @@ class EntryWriter {
   /// Identifies the server's state when this acquire last checked that the server may grant locks.
   /// The value changes with each restart or flush. If the server has restarted since that check,
   /// add() and enqueue() only read the record.
-  [[nodiscard]] const CacheGeneration& admitted_generation() const noexcept {
-    return admitted_generation_;
+  [[nodiscard]] const CacheGeneration& checked_cache_generation() const noexcept {
+    return checked_cache_generation_;
   }
-  void set_admitted_generation(const CacheGeneration& cache_generation) noexcept {
-    admitted_generation_ = cache_generation;
+  void set_checked_cache_generation(const CacheGeneration& cache_generation) noexcept {
+    checked_cache_generation_ = cache_generation;
   }
 
   /// Reads the record without writing, which is the cheapest request.
@@ -118,11 +118,11 @@ class EntryWriter {
   LockRequest lock_request_;
   const RoutedLock& lock_ = lock_request_.lock;
   std::string acquisition_id_;
-  CacheGeneration admitted_generation_;
+  CacheGeneration checked_cache_generation_;
   bool may_have_stored_entry_ = false;
   unsigned unacked_writes_ = 0;
   LastWrite last_write_;
-  std::optional<Record> sent_;  // the record of the last `add` or `cas`
+  std::optional<Record> sent_record_;  // the record of the last `add` or `cas`
 };
 
 }  // namespace memcachedlock::detail

@@ -22,7 +22,7 @@ Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_i
   entry.who += '@';
   entry.who += lock_request.thread_label;
   if (lock_request.lock->options.majority) entry.who += majority_flag;
-  entry.who += name_suffix(lock_request.lock->options.scope, lock_request.lock->key);
+  entry.who += lock_name_suffix(lock_request.lock->options.scope, lock_request.lock->key);
   append_note(entry.who, lock_request.lock->options.note);
   return entry;
 }
@@ -33,7 +33,7 @@ Record record_of(const LockRequest& lock_request, const std::string& acquisition
   record.entries.front().confirmed = true;
   Server& server = lock_request.lock.server();
   if (server.notifier().is_on())
-    record.entries.front().notify_address = server.notifier().socket().known_address();
+    record.entries.front().notify_address = server.notifier().socket().address_if_open();
   record.hold = lock_request.lock->stats.hold();
   return record;
 }
@@ -87,17 +87,18 @@ Response EntryWriter::send_tracking_unacked(const Server::Write& write) {
 }
 
 Server::Write EntryWriter::prepare_add() {
-  sent_ = record_of(lock_request_, acquisition_id_);
+  sent_record_ = record_of(lock_request_, acquisition_id_);
   return {.key = &lock_->key,
           .command = Server::Command::add,
-          .record = &*sent_,
-          .lifetime = lease_lifetime(acquisition_id_, lock_request_),
-          .incarnation = admitted_generation_.incarnation,
+          .record = &*sent_record_,
+          .lifetime = record_lifetime_for_new_lease(acquisition_id_, lock_request_),
+          .incarnation = checked_cache_generation_.incarnation,
           .stored = &may_have_stored_entry_};
 }
 
 Response EntryWriter::process_add_response(Snapshot&& snapshot, Clock::time_point sent_at) {
-  last_write_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
+  last_write_ = {
+      .started = sent_at, .end = sent_record_->entries.front().end, .did_set_item_ttl = true};
   return {std::move(snapshot), sent_at};
 }
 
@@ -108,7 +109,7 @@ Response EntryWriter::add() {
 
 Server::Write EntryWriter::make_enqueue_request(milliseconds length) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
-  entry.end = end_filled_at_send;
+  entry.end = expiry_filled_at_send;
   entry.notify_address =
       std::string(address_filled_at_send);  // the temporary avoids a false g++ 12 warning
   Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
@@ -118,7 +119,7 @@ Server::Write EntryWriter::make_enqueue_request(milliseconds length) const {
 
 Response EntryWriter::enqueue(milliseconds length) {
   Server::Write write = make_enqueue_request(length);
-  write.incarnation = admitted_generation_.incarnation;
+  write.incarnation = checked_cache_generation_.incarnation;
   write.stored = &may_have_stored_entry_;
   write.is_read_on_retry = true;
   Response response = send(write);
@@ -149,7 +150,7 @@ Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
   // is longer, which can happen when another thread created the entry, or if an earlier write may
   // still be in flight.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
-  append_renew_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
+  append_renew_op(write.log_ops, acquisition_id_, expiry_filled_at_send, is_bounded);
   Response response = send_tracking_unacked(write);
   last_write_ = {.started = response.sent_at,
                  .end = response.snapshot.end,
@@ -166,21 +167,23 @@ Response EntryWriter::append(std::string log_ops) {
 }
 
 Response EntryWriter::replace(Record record, const Cas& cas) {
-  sent_ = std::move(record);
-  sent_->op_count = sent_->entries.size();
-  const milliseconds needed_item_lifetime = min_lifetime(*lock_, lease());
-  Lifetime lifetime{
-      {}, lease(), std::max(max_lifetime(needed_item_lifetime), unchanged_lifetime(*sent_).item)};
-  const Entry* const our_entry = sent_->find(acquisition_id_);
-  const bool is_holder = our_entry != nullptr && sent_->holds(acquisition_id_);
+  sent_record_ = std::move(record);
+  sent_record_->op_count = sent_record_->entries.size();
+  const milliseconds needed_item_lifetime = min_item_ttl(*lock_, lease());
+  Lifetime lifetime{{},
+                    lease(),
+                    std::max(item_ttl_with_margin(needed_item_lifetime),
+                             lifetime_that_keeps_expiry(*sent_record_).item)};
+  const Entry* const our_entry = sent_record_->find(acquisition_id_);
+  const bool is_holder = our_entry != nullptr && sent_record_->holds(acquisition_id_);
   if (is_holder) {
     lifetime.holder = acquisition_id_;
-    if (sent_->entries.size() == 1)
-      lifetime.item = lease_lifetime(acquisition_id_, lock_request_).item;
+    if (sent_record_->entries.size() == 1)
+      lifetime.item = record_lifetime_for_new_lease(acquisition_id_, lock_request_).item;
   }
   Response response = send_tracking_unacked({.key = &lock_->key,
                                              .command = Server::Command::cas,
-                                             .record = &*sent_,
+                                             .record = &*sent_record_,
                                              .lifetime = lifetime,
                                              .cas = cas,
                                              .stored = &may_have_stored_entry_});
@@ -188,7 +191,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
     last_write_ = {.started = response.sent_at,
                    .end = our_entry->end,
                    .count = our_entry->count,
-                   .with_expiry = true,
+                   .did_set_item_ttl = true,
                    .is_bounded = our_entry->is_bounded()};
   return response;
 }
@@ -196,7 +199,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
 std::optional<Record> EntryWriter::take_record(Response& response) {
   if (response.record) return std::exchange(response.record, std::nullopt);
   // Fast path: the server returned exactly the record that we sent, so skip parsing.
-  if (response.snapshot.matches_sent_value) return std::exchange(sent_, std::nullopt);
+  if (response.snapshot.matches_sent_value) return std::exchange(sent_record_, std::nullopt);
   return parse_record(response.snapshot.lock);
 }
 

@@ -24,10 +24,11 @@ namespace memcachedlock::detail {
 /// Used by one thread at a time.
 class ExpiredEntries {
  public:
-  /// Finds the expired entries in `found`. If `defers_to_earlier_waiters` is set, an entry that is
+  /// Finds the expired entries in `record`. If `defers_to_earlier_waiters` is set, an entry that is
   /// past its expiry time is left to the waiters ahead of us for a while, so that not all waiters
   /// write at once. May read the server's clock. Throws Unavailable, ServerError.
-  void find(const Record& found, const std::string& acquisition_id, bool defers_to_earlier_waiters);
+  void find(const Record& record, const std::string& acquisition_id,
+            bool defers_to_earlier_waiters);
 
   /// Whether the last find() found expired entries that this acquire should remove now.
   [[nodiscard]] bool has_entries_to_remove() const noexcept { return !expired_.empty(); }
@@ -47,13 +48,13 @@ class ExpiredEntries {
   [[nodiscard]] Clock::time_point latest_poll_time() const noexcept { return latest_poll_time_; }
   /// If the first expired entry is a holder, reports through warn_of_dead_holder() that it never
   /// released the lock, and how long this process waited for it. REQUIRES: has_entries_to_remove().
-  void warn_if_holder_expired(const Record& found) const noexcept;
+  void warn_if_holder_expired(const Record& record) const noexcept;
 
   /// Returns the record without the expired entries if the caller should rewrite it with a `cas`.
   /// Returns nothing if the caller should append removals() instead. A rewrite is better when there
   /// is much to remove or the item is full. But unlike an append, a rewrite fails if another client
-  /// writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of `found`.
-  [[nodiscard]] std::optional<Record> pruned_record_if_rewriting(const Record& found,
+  /// writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of `record`.
+  [[nodiscard]] std::optional<Record> pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id);
   [[nodiscard]] std::string removal_log_ops() const;
 
@@ -62,8 +63,8 @@ class ExpiredEntries {
  private:
   [[nodiscard]] bool has_exceeded_lease(const Entry& holder, Clock::time_point since,
                                         Clock::time_point now);
-  void find_by_our_clock(const Record& found, const std::string& acquisition_id);
-  void find_by_server_clock(const Record& found, const std::string& acquisition_id,
+  void find_by_our_clock(const Record& record, const std::string& acquisition_id);
+  void find_by_server_clock(const Record& record, const std::string& acquisition_id,
                             bool defers_to_earlier_waiters);
 
   const RoutedLock& lock_;
@@ -83,7 +84,7 @@ class ExpiredEntries {
 };
 
 /// Rewrites `record` so that each holder that has not acknowledged its grant expires within
-/// `confirmation_grace` from now. Sends no request if no expiry time would change. This is best
+/// `grant_ack_grace_period` from now. Sends no request if no expiry time would change. This is best
 /// effort, because a concurrent write makes the `cas` fail. Throws Unavailable, ServerError.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas);
 

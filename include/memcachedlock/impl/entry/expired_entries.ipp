@@ -33,18 +33,18 @@ Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + mi
 /// the grant, one to see that the acknowledgment is late, and one to write to its own entry. So the
 /// interval is at most a third of the timeout.
 milliseconds poll_interval_behind(const Entry& entry) {
-  return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
+  return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }
 
-std::span<const Entry> entries_before(const Record& found, const std::string& acquisition_id) {
-  const Entry* const our_entry = found.find(acquisition_id);
-  return our_entry != nullptr ? std::span(found.entries.data(), our_entry)
-                              : std::span(found.entries);
+std::span<const Entry> entries_before(const Record& record, const std::string& acquisition_id) {
+  const Entry* const our_entry = record.find(acquisition_id);
+  return our_entry != nullptr ? std::span(record.entries.data(), our_entry)
+                              : std::span(record.entries);
 }
 
 }  // namespace
 
-void ExpiredEntries::find(const Record& found, const std::string& acquisition_id,
+void ExpiredEntries::find(const Record& record, const std::string& acquisition_id,
                           bool defers_to_earlier_waiters) {
   expired_.clear();
   inactive_waiters_.clear();
@@ -52,12 +52,12 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
   latest_poll_time_ = Clock::time_point::max();
   unchanged_since_.clear();
   // This process has released the first entry, but its removal has failed or not arrived yet.
-  if (!found.entries.empty() && was_released(found.entries.front().acquisition_id)) {
-    expired_.emplace_back(found.entries.front().acquisition_id, found.entries.front().count);
+  if (!record.entries.empty() && was_released(record.entries.front().acquisition_id)) {
+    expired_.emplace_back(record.entries.front().acquisition_id, record.entries.front().count);
     return;
   }
-  find_by_our_clock(found, acquisition_id);
-  if (expired_.empty()) find_by_server_clock(found, acquisition_id, defers_to_earlier_waiters);
+  find_by_our_clock(record, acquisition_id);
+  if (expired_.empty()) find_by_server_clock(record, acquisition_id, defers_to_earlier_waiters);
   if (expired_.empty()) was_last_removal_rewrite_ = false;
 }
 
@@ -67,7 +67,8 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
 /// holder will expire, and sets `max_time_without_write_` if its acknowledgment is late.
 bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
                                         Clock::time_point now) {
-  const milliseconds allowed_time = holder.confirmed ? holder.lease : confirmation_timeout(holder);
+  const milliseconds allowed_time =
+      holder.confirmed ? holder.lease : grant_confirmation_timeout(holder);
   if (const auto ack_overdue_at = since + poll_interval_behind(holder); !holder.confirmed) {
     if (now >= ack_overdue_at)
       max_time_without_write_ = std::min(max_time_without_write_, allowed_time);
@@ -82,14 +83,14 @@ bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point s
 
 /// Finds the holders whose lease has expired by our own clock. They can be removed at once without
 /// a burst of duplicate removals, because each waiter began timing the lease at a different moment.
-void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& acquisition_id) {
+void ExpiredEntries::find_by_our_clock(const Record& record, const std::string& acquisition_id) {
   const auto now = Clock::now();
-  unchanged_since_ = observe_entries(lock_, found, now);
+  unchanged_since_ = observe_entries(lock_, record, now);
   const std::vector<Clock::time_point>& since = unchanged_since_;
-  const std::size_t holders = found.holders();
+  const std::size_t holders = record.holders();
   auto latest_expired_grant_time = Clock::time_point::min();
   for (std::size_t i = 0; i < holders; ++i) {
-    const Entry& holder = found.entries[i];
+    const Entry& holder = record.entries[i];
     if (!has_exceeded_lease(holder, since[i], now)) continue;
     expired_.emplace_back(holder.acquisition_id, holder.count);
     if (!holder.confirmed)
@@ -97,12 +98,12 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
   }
   // While a new holder is late in acknowledging its grant, every live waiter writes to its own
   // entry. A waiter whose entry has not changed since that grant is therefore presumed dead.
-  for (std::size_t i = holders; i < found.entries.size(); ++i) {
-    const std::string& waiter = found.entries[i].acquisition_id;
+  for (std::size_t i = holders; i < record.entries.size(); ++i) {
+    const std::string& waiter = record.entries[i].acquisition_id;
     if (since[i] <= latest_expired_grant_time && waiter != acquisition_id)
       inactive_waiters_.push_back(waiter);
   }
-  for (const Entry& entry : entries_before(found, acquisition_id)) {
+  for (const Entry& entry : entries_before(record, acquisition_id)) {
     if (!entry.confirmed && is_short_lease(entry.lease))
       latest_poll_time_ = std::min(latest_poll_time_, now + poll_interval_behind(entry));
   }
@@ -111,11 +112,11 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
 /// Finds the entries ahead of ours whose expiry time has passed by the server's clock. A holder has
 /// stopped relying on its lease by then, because it counts the lease from before its request was
 /// sent, and the stored time includes a margin for a fast server clock.
-void ExpiredEntries::find_by_server_clock(const Record& found, const std::string& acquisition_id,
+void ExpiredEntries::find_by_server_clock(const Record& record, const std::string& acquisition_id,
                                           bool defers_to_earlier_waiters) {
   const auto now = Clock::now();
-  const std::size_t holders = found.holders();
-  const auto entries_ahead = entries_before(found, acquisition_id);
+  const std::size_t holders = record.holders();
+  const auto entries_ahead = entries_before(record, acquisition_id);
   std::size_t waiters_ahead = 0;  // waiters ahead that may remove entries first
   bool may_have_expired = false;
   for (std::size_t i = 0; i < entries_ahead.size(); ++i) {
@@ -141,7 +142,7 @@ void ExpiredEntries::find_by_server_clock(const Record& found, const std::string
   if (!expired_.empty()) {
     if (!expiry_first_seen_at_) expiry_first_seen_at_ = now;
     if (!is_removal_delay_over()) expired_.clear();
-  } else if (std::ranges::all_of(std::span(found.entries).first(holders), &Entry::confirmed)) {
+  } else if (std::ranges::all_of(std::span(record.entries).first(holders), &Entry::confirmed)) {
     // Nothing has expired, so reset the timer with which we give the waiters ahead of us the first
     // chance to remove an expired entry. Keep it running while a new holder has not acknowledged
     // its grant. That holder may be dead too, and we should not wait a second time for waiters that
@@ -150,9 +151,9 @@ void ExpiredEntries::find_by_server_clock(const Record& found, const std::string
   }
 }
 
-void ExpiredEntries::warn_if_holder_expired(const Record& found) const noexcept {
-  const Entry& expired = *found.find(expired_.front().first);
-  const auto i = static_cast<std::size_t>(&expired - found.entries.data());
+void ExpiredEntries::warn_if_holder_expired(const Record& record) const noexcept {
+  const Entry& expired = *record.find(expired_.front().first);
+  const auto i = static_cast<std::size_t>(&expired - record.entries.data());
   const bool is_reportable_holder =
       expired.confirmed && !expired.reserved && i < unchanged_since_.size();
   if (!is_reportable_holder) return;
@@ -161,10 +162,10 @@ void ExpiredEntries::warn_if_holder_expired(const Record& found) const noexcept 
   warn_of_dead_holder(lock_, expired, Clock::now() - wait_started_at);
 }
 
-std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& found,
+std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id) {
   const bool prefers_rewrite = expired_.size() > max_removals_per_append ||
-                               !inactive_waiters_.empty() || found.needs_compaction();
+                               !inactive_waiters_.empty() || record.needs_compaction();
   const bool should_rewrite =
       (prefers_rewrite || cas_id_before_last_removal_ == cas_id) && !was_last_removal_rewrite_;
   was_last_removal_rewrite_ = should_rewrite;
@@ -172,34 +173,35 @@ std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& f
     cas_id_before_last_removal_ = cas_id;
     return std::nullopt;
   }
-  Record rest = found;
-  for (const auto& [acquisition_id, count] : expired_) rest.remove(acquisition_id);
+  Record pruned_record = record;
+  for (const auto& [acquisition_id, count] : expired_) pruned_record.remove(acquisition_id);
   // If one of these waiters turns out to be alive and writes first, our `cas` fails.
-  for (const std::string& acquisition_id : inactive_waiters_) rest.remove(acquisition_id);
-  return rest;
+  for (const std::string& acquisition_id : inactive_waiters_) pruned_record.remove(acquisition_id);
+  return pruned_record;
 }
 
 std::string ExpiredEntries::removal_log_ops() const {
   std::string log_ops;
-  for (std::size_t at = 0; at < std::min(max_removals_per_append, expired_.size()); ++at) {
-    append_removal_op(log_ops, expired_[at].first, expired_[at].second);
+  for (std::size_t i = 0; i < std::min(max_removals_per_append, expired_.size()); ++i) {
+    append_removal_op(log_ops, expired_[i].first, expired_[i].second);
   }
   return log_ops;
 }
 
 /// This cannot cut a live holder's lease short. Until a holder acknowledges that it got the lock,
-/// it relies on a lease of at most `confirmation_grace` (2 s). That lease began before `record` was
-/// read, so it ends before the expiry time that we write. If the holder acknowledges before our
+/// it relies on a lease of at most `grant_ack_grace_period` (2 s). That lease began before `record`
+/// was read, so it ends before the expiry time that we write. If the holder acknowledges before our
 /// `cas`, the `cas` fails. If it acknowledges afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
-  const std::int64_t end = server.clock().end_of(confirmation_grace);
+  const std::int64_t end = server.clock().lease_end_time(grant_ack_grace_period);
   bool is_shortened = false;
   for (Entry& holder : std::span(record.entries).first(record.holders())) {
     if (holder.confirmed || end == 0 || holder.end <= end) continue;
     holder.end = end;
     is_shortened = true;
   }
-  if (is_shortened) (void)server.compare_and_swap(key, &record, unchanged_lifetime(record), cas);
+  if (is_shortened)
+    (void)server.compare_and_swap(key, &record, lifetime_that_keeps_expiry(record), cas);
 }
 
 }  // namespace memcachedlock::detail

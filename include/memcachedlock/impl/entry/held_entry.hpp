@@ -24,7 +24,8 @@ namespace memcachedlock::detail {
 
 /// Returns how long before its expiry a lease is reported as lost. The margin gives the holder time
 /// to stop its work before another client can acquire the lock.
-[[nodiscard]] constexpr std::chrono::milliseconds loss_margin(std::chrono::milliseconds lease) {
+[[nodiscard]] constexpr std::chrono::milliseconds lease_loss_margin(
+    std::chrono::milliseconds lease) {
   return std::min(lease / 8, std::chrono::milliseconds(500));
 }
 
@@ -42,8 +43,8 @@ struct Granted {
   /// When the lease began. A waiter that learned of its grant from a notification does not know the
   /// exact time, so it conservatively uses the time of its last poll.
   Clock::time_point started{};
-  /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has acknowledged
-  /// the grant in memcached.
+  /// The lease duration. It is at most 2 s (`grant_ack_grace_period`) until the holder has
+  /// acknowledged the grant in memcached.
   std::chrono::milliseconds lease{0};
   bool confirmed = true;
   Cohort cohort = {};
@@ -55,8 +56,8 @@ struct Granted {
   /// none yet.
   [[nodiscard]] FencingToken named_owner_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
-  /// Whether the lease is within loss_margin() of its expiry, so that a holder would immediately
-  /// report it as lost.
+  /// Whether the lease is within lease_loss_margin() of its expiry, so that a holder would
+  /// immediately report it as lost.
   [[nodiscard]] bool is_nearly_expired() const;
   /// Releases a grant that will not be used. If the server does not respond, the entry is removed
   /// in the background.
@@ -86,7 +87,7 @@ struct HeldEntry {
   Release release() MCL_REQUIRES(mutex);
   /// Whether the lock may be released without waiting for the response, which requires that we know
   /// of no other holder or waiter.
-  [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
+  [[nodiscard]] bool can_release_without_waiting() MCL_REQUIRES(mutex);
   /// Releases the lock without waiting for the server's response. A background thread checks
   /// shortly afterward that the entry is gone. Returns false, so that the caller must use
   /// release(), if other clients may be waiting or the removal cannot be sent. If all connections
@@ -96,7 +97,7 @@ struct HeldEntry {
   /// unlock() also has to wait for the response with the binary protocol, during a server list
   /// change, and with a minimum hold time (`at_least`). The same applies if the lock was held for 5
   /// ms or more and waiters could have arrived unnoticed (see can_detect_waiters()).
-  [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
+  [[nodiscard]] bool try_release_without_waiting() MCL_REQUIRES(mutex);
   /// Removes the entry, or schedules a background removal if the server does not respond.
   void remove_now() noexcept;
   /// Removes the entry in the background, because it is not needed any more. A second call does

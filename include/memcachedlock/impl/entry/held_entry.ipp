@@ -9,9 +9,9 @@
 // release cannot release another client's lock. CAS ids do repeat after a restart, but
 // Connection::is_cas_valid() keeps an old id from being sent to a restarted server.
 //
-// release() calls remove_entry() (entry/removal.ipp) and waits for the response. send_release()
-// sends both the deletion and the append without waiting. If all connections are in use, it sends
-// only the deletion and waits for the response.
+// release() calls remove_entry() (entry/removal.ipp) and waits for the response.
+// try_release_without_waiting() sends both the deletion and the append without waiting. If all
+// connections are in use, it sends only the deletion and waits for the response.
 #include "held_entry.hpp"
 
 #include <cassert>
@@ -55,7 +55,8 @@ void release_together_locked(std::span<HeldEntry* const> entries,
   for (std::size_t i = 0; i < entries.size(); ++i) {
     HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
-    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(snapshots_before[i]))
+    if (entry.is_reclaiming.load() ||
+        !entry.cache_generation.has_same_metadata_id(snapshots_before[i]))
       continue;
     if (!update_cached_record(entry, snapshots_before[i])) {
       outcomes[i] = Release::lost;
@@ -74,7 +75,7 @@ void release_together_locked(std::span<HeldEntry* const> entries,
     HeldEntry& entry = *entries[removed_indexes[i]];
     entry.mutex.assert_held();
     if (update_cached_record(entry, snapshots_after[i]) ||
-        !entry.cache_generation.is_proven_by(snapshots_after[i]))
+        !entry.cache_generation.has_same_metadata_id(snapshots_after[i]))
       continue;
     outcomes[removed_indexes[i]] = Release::released;
   }
@@ -104,7 +105,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       unacked_writes(granted.unacked_writes),
       confirmed(granted.confirmed),
       cache_generation{granted.incarnation, home.metadata().id} {
-  lock->stats.note_holder_server_list(lock->list_hash);
+  lock->stats.note_holder_server_list(lock->server_list_hash);
 }
 
 Release HeldEntry::release() {
@@ -135,8 +136,8 @@ Release HeldEntry::release() {
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
 }
 
-bool HeldEntry::send_release() {
-  if (!may_send_release()) return false;
+bool HeldEntry::try_release_without_waiting() {
+  if (!can_release_without_waiting()) return false;
 
   // While all connections are in use, the deletion is batched with the requests of other threads,
   // and we wait for the response. A missing entry counts as released, so this path does not detect
@@ -156,7 +157,7 @@ bool HeldEntry::send_release() {
   return true;
 }
 
-bool HeldEntry::may_send_release() {
+bool HeldEntry::can_release_without_waiting() {
   // The binary protocol responds to a failed command, and nobody would read that response.
   if (lock->cluster->options().protocol != Protocol::text) return false;
   const bool is_known_sole_holder = !is_reclaiming.load() && is_alone() && cas.id != 0;
@@ -232,7 +233,7 @@ FencingToken Granted::named_owner_token() const {
   return entry != nullptr ? entry->fence : FencingToken{};
 }
 
-bool Granted::is_nearly_expired() const { return Clock::now() >= end() - loss_margin(lease); }
+bool Granted::is_nearly_expired() const { return Clock::now() >= end() - lease_loss_margin(lease); }
 
 void Granted::remove_now() noexcept {
   const EventBuffer deferred_events;

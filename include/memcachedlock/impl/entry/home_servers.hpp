@@ -69,7 +69,7 @@ class HomeServers {
   [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
   /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
   /// so that tokens from the key's new server are higher than all tokens from its old one.
-  [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
+  [[nodiscard]] std::uint64_t fencing_epoch(const Admission& admission) const;
   /// Returns the token from the server at which the key was locked first, if there is one and the
   /// lease there is still valid, or else `local_token`. Once that lease has expired, another client
   /// may have held the lock with a higher token.

@@ -32,23 +32,23 @@ bool HomeServers::is_server_pair_outdated(const VersionedMetadata& server_metada
   // Another server list change has begun, and it moves the key away from this server. This server
   // then no longer qualifies as the second server, because fencing tokens must come from the key's
   // newest server.
-  if (placement.includes_this_server && placement.next_home != nullptr) return true;
+  if (placement.includes_this_server && placement.server_in_next_list != nullptr) return true;
   const auto is_required_but_not_held = [&](const Server* server) {
     return server != nullptr && !first_server_->is(*server);
   };
-  return is_required_but_not_held(placement.current_home) ||
-         is_required_but_not_held(placement.next_home);
+  return is_required_but_not_held(placement.server_in_current_list) ||
+         is_required_but_not_held(placement.server_in_next_list);
 }
 
-std::uint64_t HomeServers::fencing_epoch(const Admission& now) const {
-  if (!first_server_) return now.fencing_epoch;
+std::uint64_t HomeServers::fencing_epoch(const Admission& admission) const {
+  if (!first_server_) return admission.fencing_epoch;
   std::uint64_t floor = min_fencing_epoch_;
-  if (now.metadata->next) {
-    const Placement placement = this->placement(*now.metadata);
-    if (placement.includes_this_server && placement.current_home != nullptr)
-      floor = std::max(floor, now.metadata->floor);
+  if (admission.metadata->next) {
+    const Placement placement = this->placement(*admission.metadata);
+    if (placement.includes_this_server && placement.server_in_current_list != nullptr)
+      floor = std::max(floor, admission.metadata->floor);
   }
-  return std::max(now.fencing_epoch, floor);
+  return std::max(admission.fencing_epoch, floor);
 }
 
 }  // namespace memcachedlock::detail

@@ -25,7 +25,8 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
 [[nodiscard]] inline bool is_mode_compatible(const Record& record,
                                              const LockRequest& lock_request) {
   if (record.entries.empty() || !record.entries.front().confirmed) return true;
-  if (record.entries.front().needs_majority() != lock_request.lock->options.majority) return false;
+  if (record.entries.front().belongs_to_majority_lock() != lock_request.lock->options.majority)
+    return false;
   const Capacity holder_capacity = record.entries.front().capacity;
   const Capacity requested_capacity = lock_request.lock->capacity;
   return !would_wait_for_itself(record, lock_request) &&
@@ -48,7 +49,7 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
                     key, server, mode_text(holder_capacity), mode_text(requested_capacity)),
         key, server);
   }
-  if (record.entries.front().needs_majority() != lock_request.lock->options.majority) {
+  if (record.entries.front().belongs_to_majority_lock() != lock_request.lock->options.majority) {
     throw SlotsDiffer(
         fmt::format("\"{}\" at {} is requested by a {}, but held by a {}; all users of a key must "
                     "set the same LockOptions::majority",

@@ -81,12 +81,12 @@ class QueueWait {
   std::optional<PendingGrant> pending_grant_;
   Clock::time_point enqueued_at_{};        // a time just before the entry was written
   Clock::time_point last_poll_sent_at_{};  // when the last poll that showed us waiting was sent
-  Clock::time_point until_{};              // other clients do not remove the entry before this time
+  Clock::time_point entry_valid_until_{};  // other clients do not remove the entry before this time
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;
-  // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our last
-  // poll, which is the longest that we may use the lock without acknowledging the grant.
+  // Whether memcached keeps the lock's item for at least 2 s (`grant_ack_grace_period`) after our
+  // last poll, which is the longest that we may use the lock without acknowledging the grant.
   bool item_outlives_grace_period_ = false;
   bool has_seen_grant_ = false;
   std::chrono::milliseconds entry_lifetime_{0};

@@ -23,7 +23,7 @@ QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
 
 milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point enqueued_at) {
   enqueued_at_ = enqueued_at;
-  last_poll_sent_at_ = until_ = {};
+  last_poll_sent_at_ = entry_valid_until_ = {};
   metadata_.reset();
   incarnation_ = 0;
   has_notify_address_ = item_outlives_grace_period_ = has_seen_grant_ = false;
@@ -41,12 +41,13 @@ void QueueWait::record_poll(const Record& record, const Entry& our_entry, const 
                             const EntryWriter::LastWrite& last_write) {
   last_poll_sent_at_ = response.sent_at;
   item_outlives_grace_period_ =
-      record.expiry != 0 && record.expiry >= lock_.server().clock().end_of(confirmation_grace);
+      record.expiry != 0 &&
+      record.expiry >= lock_.server().clock().lease_end_time(grant_ack_grace_period);
   has_notify_address_ = our_entry.notify_address != "-";
   if (our_entry.end == 0) {
-    until_ = Clock::time_point::max();
+    entry_valid_until_ = Clock::time_point::max();
   } else if (our_entry.end >= last_write.end && our_entry.count >= last_write.count) {
-    until_ = last_write.started + entry_lifetime_;
+    entry_valid_until_ = last_write.started + entry_lifetime_;
   }
   if (!response.snapshot.includes_metadata || metadata_) return;
   metadata_ = response.snapshot.metadata;
@@ -54,7 +55,7 @@ void QueueWait::record_poll(const Record& record, const Entry& our_entry, const 
 }
 
 bool QueueWait::is_notifiable() const {
-  return has_notify_address_ && lock_.server().notifier().socket().is_trusted();
+  return has_notify_address_ && lock_.server().notifier().socket().are_notifications_reliable();
 }
 
 std::optional<GrantNotice> QueueWait::take_grant() {
@@ -63,17 +64,18 @@ std::optional<GrantNotice> QueueWait::take_grant() {
 
 std::optional<QueueWait::UnacknowledgedLease> QueueWait::lease_from_notification(
     const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
-  const milliseconds longest = std::min(confirmation_grace, requested_lease);
+  const milliseconds max_lease_without_ack = std::min(grant_ack_grace_period, requested_lease);
   // An entry that we took over from another thread still stores that thread's lease duration. If it
   // is shorter than the lease computed here, other waiters could remove the entry while we rely on
   // it.
-  if (our_entry.lease < longest) return std::nullopt;
-  const auto end = std::min(last_poll_sent_at_ + longest, until_);
+  if (our_entry.lease < max_lease_without_ack) return std::nullopt;
+  const auto end = std::min(last_poll_sent_at_ + max_lease_without_ack, entry_valid_until_);
   // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
-  if (end - Clock::now() < longest / 2 || !item_outlives_grace_period_ || !is_same_metadata)
+  if (end - Clock::now() < max_lease_without_ack / 2 || !item_outlives_grace_period_ ||
+      !is_same_metadata)
     return std::nullopt;
   UnacknowledgedLease lease{
       last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};

@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 
 /// Allocates the ring buffer on the first call. Until then, note_released() does nothing. Throws
 /// std::bad_alloc.
-void prepare_released_ids();
+void allocate_released_id_ring();
 
 /// Remembers an id from next_acquisition_id() until 2,048 newer ids have displaced it. Forgetting
 /// an id is harmless, because the background thread still removes the entry. Does not allocate.

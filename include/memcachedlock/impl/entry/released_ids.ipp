@@ -30,7 +30,7 @@ constinit LazyInstance<ReleasedIdRing> released_ids;
 
 }  // namespace
 
-void prepare_released_ids() { released_ids.make(); }
+void allocate_released_id_ring() { released_ids.make(); }
 
 void note_released(std::string_view acquisition_id) noexcept {
   ReleasedIdRing* const ring = released_ids.find();

@@ -123,7 +123,8 @@ class EntryRemover {
     Record record_without_entry = record_;
     record_without_entry.remove(acquisition_id_);
     if (server_.compare_and_swap(key_, &record_without_entry,
-                                 unchanged_lifetime(record_without_entry), cas_) != CasResult::done)
+                                 lifetime_that_keeps_expiry(record_without_entry),
+                                 cas_) != CasResult::done)
       return std::nullopt;
 
     const Snapshot snapshot_after = server_.read(key_);
@@ -136,8 +137,9 @@ class EntryRemover {
   /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
   /// has most likely removed the entry. An eviction is indistinguishable from that.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_have_removed_entry_ && cache_generation_.continues_in(snapshot) ? Release::released
-                                                                               : Release::lost;
+    return may_have_removed_entry_ && cache_generation_.seems_current_in(snapshot)
+               ? Release::released
+               : Release::lost;
   }
 
   Server& server_;
@@ -159,7 +161,7 @@ void clean_up_record(Server& server, const Key& key, const Record& found, const 
   const Server::Write write{.key = &key,
                             .command = is_empty ? Server::Command::remove : Server::Command::cas,
                             .record = is_empty ? nullptr : &compacted,
-                            .lifetime = unchanged_lifetime(compacted),
+                            .lifetime = lifetime_that_keeps_expiry(compacted),
                             .cas = cas};
   // compare_and_swap() is cheaper, but needs exclusive use of a connection. While all connections
   // are in use, send a request that can be batched with those of other threads instead.

@@ -26,7 +26,7 @@ constexpr unsigned max_local_hand_overs = 8;
 constexpr milliseconds max_cohort_duration{50};
 
 bool has_reached_hand_over_limit(const Cohort& cohort) {
-  return cohort.passes >= max_local_hand_overs ||
+  return cohort.hand_over_count >= max_local_hand_overs ||
          Clock::now() - cohort.since >= max_cohort_duration;
 }
 
@@ -71,7 +71,7 @@ bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next_
                                  waiter_lock->options.timeout == own.lock->options.timeout;
   const bool has_time_to_renew =
       own.until.load() - Clock::now() >= next_waiter.lock_request().lease / 2;
-  return has_same_settings && has_time_to_renew && own.lock.is_current();
+  return has_same_settings && has_time_to_renew && own.lock.is_server_list_unchanged();
 }
 
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
@@ -93,7 +93,7 @@ Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& waiter_loc
                                         .started = own.until.load() - own.lease.load(),
                                         .lease = own.lease.load(),
                                         .confirmed = false,
-                                        .cohort = {cohort.passes + 1, cohort.since}});
+                                        .cohort = {cohort.hand_over_count + 1, cohort.since}});
   return handoff;
 }
 
@@ -115,14 +115,14 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
     record.hold = hold_stats;
     write.command = Server::Command::cas;
     write.record = &record;
-    write.lifetime = lease_lifetime(acquisition_id, lock_request);
-    handoff.with_expiry = true;
+    write.lifetime = record_lifetime_for_new_lease(acquisition_id, lock_request);
+    handoff.did_set_item_ttl = true;
     handoff.snapshot = server.write_and_read(write);
     handoff.end = record.entries.front().end;
     if (handoff.snapshot.matches_sent_value) handoff.record = std::move(record);
   } else {
     Entry entry = entry_of(lock_request, acquisition_id);
-    entry.end = end_filled_at_send;
+    entry.end = expiry_filled_at_send;
     write.command = Server::Command::append;
     write.wait = entry.lease;
     append_handoff_op(write.log_ops, own.acquisition_id, entry);
@@ -138,7 +138,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 
 bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
-  if (Scheduler::are_stopped()) return false;
+  if (Scheduler::are_stopped_for_exit()) return false;
   // Do not hand over a lock that was restored after a restart or flush. Other holders may still be
   // restoring theirs, and would take the next thread's entry as a sign that a new client has
   // acquired the lock.
@@ -147,7 +147,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
   if (!next_waiter) return false;
 
   const LockRequest& lock_request = next_waiter->lock_request();
-  if (policy.is_reusable() && may_reuse_holder_entry(own, *next_waiter, cohort)) {
+  if (policy.is_entry_reusable() && may_reuse_holder_entry(own, *next_waiter, cohort)) {
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
     // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
     if (!own.is_needed.exchange(false)) return false;
@@ -169,7 +169,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
         // If no other process is waiting, none can starve, so restart the count and the timer that
         // limit consecutive hand-overs within this process.
         const bool begins_cohort = lock_request.lock->may_reuse_entry() && found->waiters() == 0;
-        if (!begins_cohort) handoff.cohort = {cohort.passes + 1, cohort.since};
+        if (!begins_cohort) handoff.cohort = {cohort.hand_over_count + 1, cohort.since};
 
         // If the waiting thread has given up in the meantime, remove the entry that was just
         // written for it, so that the lock passes to the next waiter.

@@ -163,7 +163,7 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     // to. Otherwise another client could acquire the key at the server without an entry.
     const Placement placement = placement_of(cluster.membership_tracker(), *server_metadata->parsed,
                                              lock.server(), lock->key);
-    for (Server* other : {placement.current_home, placement.next_home}) {
+    for (Server* other : {placement.server_in_current_list, placement.server_in_next_list}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {
         renewal.server_without_entry = other;
@@ -389,10 +389,10 @@ Release JointEntries::release(bool was_held) {
       // The outcome stays `unavailable`, even for std::bad_alloc.
     }
     if (outcome == Release::unavailable) renewed_entry.held_entry.remove_async();
-    other_entries_outcome = worst(other_entries_outcome, outcome);
+    other_entries_outcome = worse_outcome(other_entries_outcome, outcome);
   });
   if (!first_entry_.held_entry.is_needed.load()) return other_entries_outcome;
-  return worst(other_entries_outcome, release_entry(first_entry_.held_entry));
+  return worse_outcome(other_entries_outcome, release_entry(first_entry_.held_entry));
 }
 
 }  // namespace memcachedlock::detail

@@ -36,7 +36,7 @@ using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
 
 /// Returns the worse of two outcomes: `lost` is worse than `unavailable`, which is worse than
 /// `released`.
-[[nodiscard]] constexpr Release worst(Release left, Release right) {
+[[nodiscard]] constexpr Release worse_outcome(Release left, Release right) {
   if (left == Release::lost || right == Release::lost) return Release::lost;
   return left == Release::unavailable ? left : right;
 }
@@ -86,7 +86,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns the time at which the lease is declared lost. This is shortly before it expires, so
   /// that the holder can stop its work before another client acquires the lock.
   [[nodiscard]] Clock::time_point loss_deadline() const {
-    return held_until() - loss_margin(last_lease_length());
+    return held_until() - lease_loss_margin(last_lease_length());
   }
 
   /// Returns whether loss_deadline() has passed.
@@ -167,7 +167,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   /// Returns the fencing token to report to the observer, or {0, 0} for a majority lock, which has
   /// a separate token at each server.
-  [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
+  [[nodiscard]] virtual FencingToken fencing_token_for_events() const noexcept { return {}; }
   /// Notifies the observer of an event at the server of `event_lock`.
   void notify(const RoutedLock& event_lock, Event event) const noexcept;
 
@@ -181,7 +181,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   struct SelfWait {
     /// Whether the acquiring thread is still assumed to be the one that will release the lock.
     /// Cleared when the lock object is moved, because it may then belong to another thread.
-    std::atomic<bool> is_possible{true};
+    std::atomic<bool> is_holder_thread_known{true};
     /// The text for loss_advice(). Set while the thread waits for a lock that it already holds, and
     /// kept if the lease expires during that wait.
     std::atomic<const char*> advice{nullptr};

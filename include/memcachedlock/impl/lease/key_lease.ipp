@@ -39,10 +39,10 @@ KeyLease::KeyLease(RoutedLock lock)
 
 Clock::time_point KeyLease::held_until() const {
   // The order of the two reads matters. Another thread may extend a short initial lease and then
-  // call expose(), which resets resumable_until(). If valid_until() were read first, this thread
-  // could see the expiry from before the extension together with the reset value, and wrongly
-  // conclude that the lease has expired.
-  const auto resumable = renewal_policy_.resumable_until();
+  // call expose(), which resets late_renewal_deadline(). If valid_until() were read first, this
+  // thread could see the expiry from before the extension together with the reset value, and
+  // wrongly conclude that the lease has expired.
+  const auto resumable = renewal_policy_.late_renewal_deadline();
   return std::max(resumable, valid_until());
 }
 
@@ -61,7 +61,7 @@ Clock::duration KeyLease::time_left() const {
 milliseconds KeyLease::remaining() const { return std::chrono::floor<milliseconds>(time_left()); }
 
 FencingToken KeyLease::token_of(std::string_view key) const {
-  if (key == spec().key.given()) return only_token();
+  if (key == spec().key.given()) return single_fencing_token();
   const Key requested({}, {}, key);
   throw InvalidKey("\"" + requested.text() + "\" is not the key of this lease", requested.text());
 }
@@ -120,8 +120,8 @@ void KeyLease::warn_if_lost() noexcept {
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
-  return renewal_policy_.is_renewed() &&
-         now + loss_margin(last_lease_length()) >= renewal_policy_.limit();
+  return renewal_policy_.has_auto_renewal() &&
+         now + lease_loss_margin(last_lease_length()) >= renewal_policy_.limit();
 }
 
 const char* KeyLease::loss_advice() const noexcept {
@@ -131,12 +131,12 @@ const char* KeyLease::loss_advice() const noexcept {
 
   const milliseconds length = renewal_policy_.length();
   const bool has_work_outlasted_lease =
-      !renewal_policy_.is_renewed() &&
-      now + loss_margin(length) >= renewal_policy_.since() + length;
+      !renewal_policy_.has_auto_renewal() &&
+      now + lease_loss_margin(length) >= renewal_policy_.since() + length;
   if (has_work_outlasted_lease)
     return spec().is_fail_open() ? fail_open_timeout_advice : short_lease_advice;
 
-  if (spec().grows() && last_lease_length() < length) {
+  if (spec().has_growing_lease() && last_lease_length() < length) {
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
            "pause of this process, or increase ZLockOptions::first_lease";
   }
@@ -148,7 +148,7 @@ bool KeyLease::has_ended_early_while_unexposed() const {
   if (!renewal_policy_.is_unexposed() || is_held()) return false;
   if (state() == State::ended) return true;
   return renewal_policy_.is_provisional() &&
-         Clock::now() + loss_margin(renewal_policy_.length()) < renewal_policy_.limit();
+         Clock::now() + lease_loss_margin(renewal_policy_.length()) < renewal_policy_.limit();
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
@@ -177,7 +177,7 @@ void KeyLease::restart_max_hold() noexcept {
 }
 
 void KeyLease::notify(const RoutedLock& event_lock, Event event) const noexcept {
-  event.token = event_token();
+  event.token = fencing_token_for_events();
   event_lock.notify(event);
 }
 

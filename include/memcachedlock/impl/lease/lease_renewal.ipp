@@ -30,10 +30,11 @@ Server::Write LeaseRenewal::next_request() {
   assert(held_entry.record.includes(held_entry.acquisition_id));
   const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
 
-  const bool wants_rewrite = held_entry.record.needs_compaction() || !entry.is_bounded() ||
-                             exceeds_recorded_lease(entry) ||
-                             held_entry.record.expiry < held_entry.lock.server().clock().end_of(
-                                                            max_lifetime(lease_length_) / 2);
+  const bool wants_rewrite =
+      held_entry.record.needs_compaction() || !entry.is_bounded() ||
+      exceeds_recorded_lease(entry) ||
+      held_entry.record.expiry <
+          held_entry.lock.server().clock().lease_end_time(item_ttl_with_margin(lease_length_) / 2);
   // On a key with many holders, the record has almost certainly changed since our last read, so a
   // `cas` would fail.
   const bool may_cas = held_entry.cas.sent_at != Clock::time_point::min() &&
@@ -47,7 +48,7 @@ Server::Write LeaseRenewal::next_request() {
 }
 
 bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
-  return held_entry_->lock->grows() && !is_reservation_ && lease_length_ > entry.lease;
+  return held_entry_->lock->has_growing_lease() && !is_reservation_ && lease_length_ > entry.lease;
 }
 
 LeaseRenewal::WriteMethod LeaseRenewal::method_after_failure(const Entry& entry) {
@@ -67,11 +68,11 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
       .key = &held_entry_->lock->key, .command = Server::Command::append, .wait = lease_length_};
   const bool has_bounded_flag = lease_length_ <= entry.lease;
   if (is_reservation_) {
-    append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, end_filled_at_send,
+    append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, expiry_filled_at_send,
                       has_bounded_flag);
     return request;
   }
-  append_renew_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
+  append_renew_op(request.log_ops, entry.acquisition_id, expiry_filled_at_send, has_bounded_flag);
   // Store the fencing token in the entry, so that inspect() can show it.
   if (!entry.fence && entry.owner() == "-")
     append_fence_op(request.log_ops, entry.acquisition_id, held_entry_->fence);
@@ -86,14 +87,14 @@ Server::Write LeaseRenewal::rewrite_request() {
                         .record = &sent_record_,
                         .cas = held_entry.cas};
   const milliseconds min_ttl =
-      is_reservation_ ? lease_length_ : min_lifetime(*held_entry.lock, lease_length_);
-  request.lifetime = {held_entry.acquisition_id, lease_length_, max_lifetime(min_ttl)};
+      is_reservation_ ? lease_length_ : min_item_ttl(*held_entry.lock, lease_length_);
+  request.lifetime = {held_entry.acquisition_id, lease_length_, item_ttl_with_margin(min_ttl)};
   // Only the item of an exclusive lock without waiters gets a TTL without a safety margin. Other
   // holders may join a shared lock at any time and rely on the item's expiry.
   if (held_entry.is_alone() && held_entry.lock->capacity == exclusive)
     request.lifetime.item = min_ttl;
   request.lifetime.item =
-      std::max(request.lifetime.item, unchanged_lifetime(held_entry.record).item);
+      std::max(request.lifetime.item, lifetime_that_keeps_expiry(held_entry.record).item);
 
   sent_record_ = held_entry.record;
   Entry& new_entry = *sent_record_.find(held_entry.acquisition_id);
@@ -120,8 +121,8 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
 
   auto record = parse_record(snapshot.lock);
   if (!record || !record->holds(held_entry.acquisition_id))
-    return held_entry.cache_generation.is_proven_by(snapshot) ? Verdict::lost
-                                                              : Verdict::erased_by_restart;
+    return held_entry.cache_generation.has_same_metadata_id(snapshot) ? Verdict::lost
+                                                                      : Verdict::erased_by_restart;
   if (held_entry.is_reclaiming.load()) return Verdict::erased_by_restart;
 
   held_entry.cache_generation = CacheGeneration::of(snapshot);
@@ -142,8 +143,8 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   const std::int64_t expiry = held_entry.record.expiry;
   const bool is_write_visible = entry.count >= written_renewal_count_ &&
                                 entry.reserved == is_reservation_ && entry.end >= end &&
-                                entry.allows(lease_length_);
-  const bool item_lasts = held_entry.record.outlasts(entry, is_rewrite_);
+                                entry.allows_lease_of(lease_length_);
+  const bool item_lasts = held_entry.record.item_outlives_entry(entry, is_rewrite_);
   const bool is_write_newly_visible = is_write_visible && !was_write_visible_;
   was_write_visible_ = is_write_visible;
 
@@ -176,7 +177,7 @@ bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
   // However, it still proves that no other client has held the key. That proof is enough if no code
   // was working under the lock, as with a reservation. It is also enough for with_zlock()'s short
   // initial lease, which no application code relies on and which is simply renewed again.
-  const bool is_late = Clock::now() >= std::max(end, policy.resumable_until());
+  const bool is_late = Clock::now() >= std::max(end, policy.late_renewal_deadline());
   if (is_late && !is_reservation_) return false;
 
   held_entry_->until.store(end);

@@ -28,7 +28,7 @@ class LeaseView {
   [[nodiscard]] virtual bool is_held() const = 0;
   [[nodiscard]] virtual std::chrono::milliseconds remaining() const = 0;
   /// Returns the lease's single fencing token. Throws InvalidKey if there are several.
-  [[nodiscard]] virtual FencingToken only_token() const = 0;
+  [[nodiscard]] virtual FencingToken single_fencing_token() const = 0;
   /// Throws InvalidKey if `key` is not covered by the lease, or has several fencing tokens.
   [[nodiscard]] virtual FencingToken token_of(std::string_view key) const = 0;
   [[nodiscard]] virtual std::map<std::string, FencingToken> fencing_tokens() const = 0;

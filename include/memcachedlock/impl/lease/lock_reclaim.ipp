@@ -36,7 +36,7 @@ const ServerMetadata* metadata_in_use(const Snapshot& snapshot) {
 bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& snapshot) {
   const ServerMetadata* const metadata = metadata_in_use(snapshot);
   return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& entry) {
-           return entry.needs_majority() ||
+           return entry.belongs_to_majority_lock() ||
                   (entry.fence && entry.fence.epoch != metadata->fencing_epoch);
          });
 }
@@ -91,7 +91,7 @@ Entry LockReclaim::entry_to_write() const {
   own.mutex.assert_held();
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
-  entry.end = own.lock.server().clock().end_of(time_left());
+  entry.end = own.lock.server().clock().lease_end_time(time_left());
   entry.has_bounded_flag = entry.is_bounded();
   // Raise the entry's renewal counter above any value that earlier writes without a response may
   // have set. Each of those writes may have been sent twice.
@@ -117,8 +117,9 @@ Server::Write LockReclaim::next_request() {
       write.command = step_ == Step::create_record ? Server::Command::add : Server::Command::cas;
       write.cas = replaced_record_cas_;
       write.record = &sent_record_;
-      write.lifetime = {own.acquisition_id, remaining,
-                        own.lock->capacity == exclusive ? remaining : max_lifetime(remaining)};
+      write.lifetime = {
+          own.acquisition_id, remaining,
+          own.lock->capacity == exclusive ? remaining : item_ttl_with_margin(remaining)};
       own.is_reclaiming.store(true);
       own.was_rewritten_after_restart = true;
       break;
@@ -132,7 +133,7 @@ Server::Write LockReclaim::next_request() {
       sent_record_ = own.record;
       write.command = Server::Command::cas;
       write.record = &sent_record_;
-      write.lifetime.item = max_lifetime(remaining);
+      write.lifetime.item = item_ttl_with_margin(remaining);
       write.cas = own.cas;
       break;
     case Step::write_token:
@@ -160,7 +161,7 @@ void LockReclaim::handle_response(const Snapshot& snapshot, bool has_server_gran
   // lease has expired, the key may have had another holder. In each case the lock is lost
   // (PROTOCOL.md, "Rules of restarts").
   const bool is_reclaim_forbidden =
-      !own.may_reclaim.load() || own.cache_generation.is_proven_by(snapshot);
+      !own.may_reclaim.load() || own.cache_generation.has_same_metadata_id(snapshot);
   if (is_reclaim_forbidden || has_server_granted_lock || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;

@@ -11,16 +11,16 @@ ReleaseOperation::ReleaseOperation(KeyLeases leases, ReleaseOptions options)
 
 void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
-  const bool is_skipped = lock.is_skipped();
+  const bool is_breaker_open = lock.is_breaker_open();
   ReleaseOptions options = options_;
-  if (is_skipped || options.await == Await::never) {
+  if (is_breaker_open || options.await == Await::never) {
     for (; !batch.empty(); batch = batch.subspan(1)) {
       ReleaseCall& call = batch.front();
       const bool is_lost = !lock->is_replica && !call.replica->is_held();
       if (!call.replica->release_async(options)) break;
-      call.outcome = !is_skipped ? Release::released
-                     : is_lost   ? Release::lost
-                                 : Release::unavailable;
+      call.outcome = !is_breaker_open ? Release::released
+                     : is_lost        ? Release::lost
+                                      : Release::unavailable;
     }
     if (batch.empty()) return;
     // No background thread could be started, so release the remaining keys in this thread.
@@ -45,8 +45,8 @@ Release ReleaseOperation::finish() noexcept {
     // If an observer callback called fork() during the release, the child process must not modify
     // its parent's lease, so it only returns the outcome known so far.
     const bool is_inherited = lease.is_inherited();
-    outcome = worst(outcome, is_inherited ? outcomes.front().value_or(Release::lost)
-                                          : lease.end_release(outcomes));
+    outcome = worse_outcome(outcome, is_inherited ? outcomes.front().value_or(Release::lost)
+                                                  : lease.end_release(outcomes));
     if (options_.warn_of_loss && outcome == Release::lost) lease.warn_if_lost();
   });
   return outcome;
@@ -67,7 +67,7 @@ Release release(KeyLeases leases, ReleaseOptions options) noexcept {
     assert(leases.size() > 1);
     const auto half = leases.size() / 2;
     const Release first_half_outcome = release(leases.first(half), options);
-    return worst(first_half_outcome, release(leases.subspan(half), options));
+    return worse_outcome(first_half_outcome, release(leases.subspan(half), options));
   }
 }
 

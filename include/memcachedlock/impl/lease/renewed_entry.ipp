@@ -191,7 +191,7 @@ double RenewedEntry::batch_share() const noexcept {
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
 /// overload, running such renewals first would make all the others late as well.
-bool RenewedEntry::can_wait() const noexcept {
+bool RenewedEntry::may_be_postponed() const noexcept {
   return Clock::now() + 2 * held_entry.lock.server().round_trips().typical() >=
          lease_.loss_deadline();
 }
@@ -237,12 +237,12 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
                                 max_round_trips);
   } catch (const std::exception& error) {
     // Catch std::bad_alloc too, because finish_renewal() must still unlock the entries.
-    failure = text_or_oom([&] { return error.what(); });
+    failure = text_or_out_of_memory([&] { return error.what(); });
   }
   for (BackgroundRenewal& attempt : renewals) {
     if (!attempt.renewal.outcome) {
       attempt.did_server_respond = failure.empty();
-      attempt.error = text_or_oom(
+      attempt.error = text_or_out_of_memory(
           [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });
     }
     attempt.renewal.entry->finish_renewal(attempt, started);
@@ -284,7 +284,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
       renewals.push_back(
           {.renewal = {this, LeaseRenewal(held_entry, lease, RenewalKind::lease)},
            .index = index,
-           .should_report_extended = held_entry.confirmed && renewal_policy().is_renewed()});
+           .should_report_extended = held_entry.confirmed && renewal_policy().has_auto_renewal()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = pause_end;
@@ -301,11 +301,11 @@ void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point 
   if (renewal.outcome == RenewalOutcome::lost && held_entry.is_needed.load()) lease_.mark_lost();
 
   if (renewal.outcome == RenewalOutcome::server_check_failed) {
-    attempt.error = text_or_oom([&] {
+    attempt.error = text_or_out_of_memory([&] {
       return renewal.error.empty() ? lease_entries_.repair_placement_async(renewal) : renewal.error;
     });
     attempt.should_report_error = last_error_ != attempt.error;
-    last_error_ = text_or_oom([&] { return attempt.error; });
+    last_error_ = text_or_out_of_memory([&] { return attempt.error; });
     constexpr milliseconds min_retry_delay{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, min_retry_delay, milliseconds(500));
     attempt.should_report_extended = false;

@@ -101,8 +101,10 @@ class SingleLease final : public KeyLease {
   [[nodiscard]] const std::string& acquisition_id() const noexcept {
     return entries_.first().held_entry.acquisition_id;
   }
-  [[nodiscard]] FencingToken only_token() const override { return event_token(); }
-  [[nodiscard]] FencingToken event_token() const noexcept override {
+  [[nodiscard]] FencingToken single_fencing_token() const override {
+    return fencing_token_for_events();
+  }
+  [[nodiscard]] FencingToken fencing_token_for_events() const noexcept override {
     return entries_.first().held_entry.fence;
   }
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;

@@ -38,7 +38,7 @@ void SingleLease::add(Granted&& second_grant) {
 }
 
 std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
-  return {{spec().key.given(), only_token()}};
+  return {{spec().key.given(), single_fencing_token()}};
 }
 
 void SingleLease::watch_for_restarts() noexcept {
@@ -48,7 +48,7 @@ void SingleLease::watch_for_restarts() noexcept {
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.start(); });
-  if (renewal_policy().is_renewed()) start_watchdog();
+  if (renewal_policy().has_auto_renewal()) start_watchdog();
 }
 
 void SingleLease::stop_background_work() noexcept {
@@ -120,7 +120,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
     const MutexLock entry_lock(held_entry.mutex);
     call.is_handed_over = hand_over(held_entry, renewal_policy(), cohort_);
     const bool may_skip_response = !call.is_handed_over && await == Await::if_contended;
-    const bool was_release_sent = may_skip_response && held_entry.send_release();
+    const bool was_release_sent = may_skip_response && held_entry.try_release_without_waiting();
     if (call.is_handed_over || was_release_sent) {
       call.outcome = Release::released;
       return;
@@ -133,7 +133,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   call.outcome = entries_.release(call.was_held);
 } catch (const std::exception& error) {  // Includes std::bad_alloc.
   call.outcome = Release::unavailable;
-  call.error = text_or_oom([&] { return error.what(); });
+  call.error = text_or_out_of_memory([&] { return error.what(); });
 }
 
 void SingleLease::conclude_release(ReleaseCall& call) {
@@ -181,7 +181,7 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
     ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions release_options)
         : options_(release_options) {
       options_.await = Await::always;
-      if (const RoutedLock& lock = lease->routed_lock(); !lock.is_skipped())
+      if (const RoutedLock& lock = lease->routed_lock(); !lock.is_breaker_open())
         start_ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
       call_.replica = std::move(lease);
     }
@@ -238,7 +238,7 @@ bool SingleLease::may_batch_removal(const ReleaseCall& call, Await await) {
   HeldEntry& held_entry = first_entry();
   const MutexLock lock(held_entry.mutex);
   // A release that need not wait for its response is cheaper than a batched one.
-  if (await == Await::if_contended && held_entry.may_send_release()) return false;
+  if (await == Await::if_contended && held_entry.can_release_without_waiting()) return false;
   return held_entry.is_alone() && !LocalQueue::has(spec());
 }
 
@@ -263,7 +263,7 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
     } catch (const std::exception& error) {
       for (std::size_t index = 0; index < chunk.size(); ++index) {
         if (!outcomes[index]) outcomes[index] = Release::unavailable;
-        chunk[index]->error = text_or_oom(
+        chunk[index]->error = text_or_out_of_memory(
             [&] { return message_for(chunk[index]->replica->spec().key.text(), error); });
       }
     }
@@ -294,7 +294,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
     Server& server = renewed_entry.held_entry.lock.server();
     const Key& key = spec().key;
     if (may_have_missed_restart &&
-        id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata().id)
+        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata().id)
       return mark_lost();
 
     admission =
@@ -321,7 +321,7 @@ void SingleLease::enable_reclaim_after_restart() noexcept {
 void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept {
   const auto mark_unavailable = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
-    call.error = text_or_oom([&] { return error.what(); });
+    call.error = text_or_out_of_memory([&] { return error.what(); });
   };
   std::vector<RenewalCall> renewals;
   for (std::size_t index = 0; index < calls.size(); ++index) {

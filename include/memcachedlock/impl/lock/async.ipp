@@ -163,11 +163,11 @@ class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> 
     try {
       batches_.emplace(detached.leases, ReleaseOptions{});
     } catch (const std::bad_alloc&) {
-      outcome_ = worst(outcome_, release(detached.leases, {}));
+      outcome_ = worse_outcome(outcome_, release(detached.leases, {}));
       batches_.emplace(KeyLeases(), ReleaseOptions{});
     }
   }
-  Release finish() override { return worst(outcome_, batches_->finish()); }
+  Release finish() override { return worse_outcome(outcome_, batches_->finish()); }
 
   Release outcome_ = Release::released;
 };

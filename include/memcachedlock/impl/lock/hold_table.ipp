@@ -36,7 +36,7 @@ void HoldTable::State::open_to_all_threads() noexcept {
   for (LockHold& hold : held) {
     hold.thread.reset();
     for (const KeyHold& key : hold.keys) {
-      if (key.kind == KeyHold::Kind::acquired) key.lease->self_wait.is_possible = false;
+      if (key.kind == KeyHold::Kind::acquired) key.lease->self_wait.is_holder_thread_known = false;
     }
   }
   is_used_concurrently = false;
@@ -227,7 +227,7 @@ class HoldTable::WaitForOtherThreads final : public Operation {
     }
     const RoutedLock lock(new_hold_.keys_.specs[0]);
     if (cancelled) raise_cancelled(lock);
-    if (wait_.is_over()) return std::nullopt;
+    if (wait_.has_deadline_passed()) return std::nullopt;
     return NextStep{wait_.next_check(Clock::time_point::max()), &lock.server()};
   }
   void abandon() noexcept override {}

@@ -20,7 +20,9 @@ std::chrono::milliseconds Lease::remaining() const {
   return view_ ? view_->remaining() : std::chrono::milliseconds(0);
 }
 
-FencingToken Lease::fencing_token() const { return view_ ? view_->only_token() : FencingToken{}; }
+FencingToken Lease::fencing_token() const {
+  return view_ ? view_->single_fencing_token() : FencingToken{};
+}
 
 FencingToken Lease::fencing_token(std::string_view key) const {
   return view_ ? view_->token_of(key) : FencingToken{};

@@ -135,7 +135,8 @@ Release LockCore::release() {
   const ErrnoSaver errno_saver;
   const NoCancellation no_cancellation;
   const DetachedHold detached = leave(existing_thread_token(), ReleaseMode::to_release);
-  return worst(detached.outcome, detail::release(detached.leases, {.await = Await::always}));
+  return worse_outcome(detached.outcome,
+                       detail::release(detached.leases, {.await = Await::always}));
 }
 
 /// Unlike release(), unlock() returns no result, so it need not wait for memcached's response, and
@@ -253,7 +254,7 @@ void LockCore::notify(EventKind kind, int attempt, std::string_view detail) cons
   Event event{.kind = kind, .attempt = attempt, .detail = detail};
   holds_.visit(existing_thread_token(), HoldFilter::own, [&](const LockHold* hold, bool) {
     const bool has_one_lease = hold != nullptr && hold->keys.size() == 1 && hold->keys[0].lease;
-    if (has_one_lease) event.token = hold->keys[0].lease->event_token();
+    if (has_one_lease) event.token = hold->keys[0].lease->fencing_token_for_events();
   });
   routed_lock().notify(event);
 }

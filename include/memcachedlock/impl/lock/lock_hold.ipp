@@ -21,7 +21,8 @@ Release LockHold::leave(ReleaseMode release_mode) noexcept {
   for (std::size_t index = 0; index < keys.size(); ++index) {
     const KeyHold& key = keys[index];
     leases_to_release[index] = nullptr;
-    if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
+    if (key.kind == KeyHold::Kind::unprotected)
+      outcome = worse_outcome(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
     const bool is_reentrant = key.lease->spec().is_reentrant();
     // Check for a loss first, because another thread of the same owner may release the lease as

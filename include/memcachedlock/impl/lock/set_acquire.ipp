@@ -23,7 +23,7 @@ bool is_lease_partly_used(const KeyHold& key) {
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
   return lease_length - key.lease->remaining() >
-         std::min<Clock::duration>(lease_tolerance(lease_length) + round_trip_allowance,
+         std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
                                    lease_length / 2);
 }
 
@@ -63,7 +63,7 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
       next_step = step_extension();
       break;
     case Phase::pause:
-      if (!cancelled && !wait_.is_over() && Clock::now() < paused_until_)
+      if (!cancelled && !wait_.has_deadline_passed() && Clock::now() < paused_until_)
         return NextStep{wait_.next_check(paused_until_), server_};
       next_step = begin_next_key();
       break;
@@ -177,7 +177,7 @@ std::optional<NextStep> SetAcquire::continue_wait_for_key(NextStep next_step) {
   KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
   if (!std::exchange(is_waiting_for_current_key_, true))
     end_key_acquires_from(current_key_index_ + 1);
-  const auto restart_guard_end = acquire.guarded_until();
+  const auto restart_guard_end = acquire.blocked_until();
   has_waited_for_any_key_ = has_waited_for_any_key_ || acquire.is_contended() || restart_guard_end;
   if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, read_ahead_if_due());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
@@ -227,7 +227,7 @@ std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
     const bool is_renewed_by_outer_hold =
-        key.kind == KeyHold::Kind::reentered && key.lease->renewal_policy().is_renewed();
+        key.kind == KeyHold::Kind::reentered && key.lease->renewal_policy().has_auto_renewal();
     if (!key.is_locked() || is_renewed_by_outer_hold) continue;
     key.lease->restart_max_hold();
     leases.push_back(key.lease);
@@ -290,7 +290,7 @@ std::optional<NextStep> SetAcquire::release_all_and_restart(Clock::time_point re
   if (current_key_index_ < key_states_.size())
     key_states_[current_key_index_].acquire->give_up(GiveUp::lost);
   roll_back();
-  if (std::exchange(has_restarted_after_timeout_, wait_.is_over())) return std::nullopt;
+  if (std::exchange(has_restarted_after_timeout_, wait_.has_deadline_passed())) return std::nullopt;
   phase_ = Phase::pause;
   paused_until_ = restart_at;
   return NextStep::now_at(*server_);

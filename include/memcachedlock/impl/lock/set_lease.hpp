@@ -28,7 +28,7 @@ class SetLease final : public LeaseView {
   [[nodiscard]] const LockSpec& spec() const noexcept override { return *parts_.front().spec; }
   [[nodiscard]] bool is_held() const override;
   [[nodiscard]] std::chrono::milliseconds remaining() const override;
-  [[nodiscard]] FencingToken only_token() const override;
+  [[nodiscard]] FencingToken single_fencing_token() const override;
   [[nodiscard]] FencingToken token_of(std::string_view key) const override;
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] std::stop_token lost() override;

@@ -30,7 +30,7 @@ milliseconds SetLease::remaining() const {
   return shortest;
 }
 
-FencingToken SetLease::only_token() const {
+FencingToken SetLease::single_fencing_token() const {
   if (parts_.size() == 1 || token_for_unheld_keys_) return token_of(spec().key.given());
   throw InvalidKey(
       fmt::format("this lease covers {} keys, each with its own fencing token; specify the key",
@@ -40,7 +40,7 @@ FencingToken SetLease::only_token() const {
 FencingToken SetLease::token_of(std::string_view key) const {
   for (const KeyWithLease& part : parts_) {
     if (part.spec->key.given() == key)
-      return part.lease ? part.lease->only_token() : token_for_unheld_keys_;
+      return part.lease ? part.lease->single_fencing_token() : token_for_unheld_keys_;
   }
   raise_unknown_key(key);
 }

@@ -36,7 +36,7 @@ Clock::time_point turn_wait_deadline(const LockHold& hold, PendingCall::Deadline
 /// request has timed out and the server has not responded since. The second check is needed because
 /// the timeout of a fail-closed lock does not open the breaker.
 bool is_known_to_be_down(const RoutedLock& lock) {
-  return lock.is_skipped() || lock.server().health().has_shared_failure();
+  return lock.is_breaker_open() || lock.server().health().has_shared_failure();
 }
 
 void end_turns(const LockHold& hold, std::size_t first_key_index) {

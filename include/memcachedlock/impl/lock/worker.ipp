@@ -183,7 +183,7 @@ class LockedWorker::State {
   void record_failure_in_status(std::string_view error) noexcept {
     const std::lock_guard guard(mutex_);
     if (!std::exchange(is_failing_, true)) ++failure_count_;
-    last_error_ = detail::text_or_oom([&] { return error; });
+    last_error_ = detail::text_or_out_of_memory([&] { return error; });
   }
 
   /// Waits for the lock. If the worker's status is `failing`, it first calls try_lock_for(0). Any

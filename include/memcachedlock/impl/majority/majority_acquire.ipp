@@ -86,9 +86,9 @@ std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
 
 std::optional<NextStep> MajorityAcquire::continue_round() {
   if (!round_) {
-    if (Clock::now() < next_round_at_ && !wait().is_over())
+    if (Clock::now() < next_round_at_ && !wait().has_deadline_passed())
       return NextStep{wait().next_check(next_round_at_), server_};
-    set_guarded_until({});
+    set_blocked_until({});
     round_ = Round{};
     const auto first_step = begin_next_replica();
     if (&replica_acquire_->server() != server_) return first_step;
@@ -100,7 +100,7 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
     end_replica_acquire();
     if (++round_->unavailable_count <= max_replicas - spec().quorum_size())
       return begin_next_replica();
-    if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
+    if (wait().has_deadline_passed() || !(round_->has_waited || spec().retries(error))) throw;
     if (spec().retries(error)) {
       round_->retry_server_at = Clock::now() + pause_between_rounds;
       wait().has_waited_for_server = true;
@@ -115,7 +115,7 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   if (std::exchange(is_first_step_, false)) replica_acquire_began_at_ = Clock::now();
   replica_acquire_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_acquire_->step(/*cancelled=*/false);
-  const auto restart_guard_end = replica_acquire_->guarded_until();
+  const auto restart_guard_end = replica_acquire_->blocked_until();
   if (next_step && !restart_guard_end) return keep_waiting_for_replica(*next_step);
   held_replicas_[rank_] = std::static_pointer_cast<SingleLease>(replica_acquire_->result().lease);
   if (!held_replicas_[rank_]) blocking_lock_ = replica_acquire_->blocking_lock();
@@ -186,7 +186,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
   held_replicas_ = {};
   try {
     lease->set_at_least_end(Clock::now() + spec().options.at_least);
-    if (lease->renewal_policy().is_renewed()) lease->start_renewal();
+    if (lease->renewal_policy().has_auto_renewal()) lease->start_renewal();
   } catch (const std::exception& error) {
     lease->remove_async();
     if (const auto* const thread_error = dynamic_cast<const std::system_error*>(&error))
@@ -204,12 +204,12 @@ std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
   const bool is_blocked_by_restart_guard = round.retry_server_at != Clock::time_point::max();
   if (is_blocked_by_restart_guard && round.released_ranks.none()) warn_of_restart_guard();
-  if (wait().is_over()) return time_out();
+  if (wait().has_deadline_passed()) return time_out();
   release_held_replicas();
   next_round_at_ = Clock::now();
   if (round.released_ranks.none()) {
     next_round_at_ = std::min(round.retry_server_at, next_round_at_ + pause_between_rounds);
-    if (is_blocked_by_restart_guard) set_guarded_until(next_round_at_);
+    if (is_blocked_by_restart_guard) set_blocked_until(next_round_at_);
   }
   return NextStep{wait().next_check(next_round_at_), &RoutedLock(lock_.spec()).server()};
 }

@@ -30,7 +30,7 @@ class MajorityLease final : public KeyLease {
   MajorityLease(RoutedLock lock, Replicas replicas);
 
   /// Always throws InvalidKey, because there is a token for each server.
-  [[nodiscard]] FencingToken only_token() const override;
+  [[nodiscard]] FencingToken single_fencing_token() const override;
   /// Returns the fencing tokens captured at acquisition, keyed by replica name. Any two holders
   /// have at least one replica in common, and the later holder has the higher token for it.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;

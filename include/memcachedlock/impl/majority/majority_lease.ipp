@@ -68,7 +68,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
         replica_->renewal_policy().lengthen(lease_->renewal_policy().length());
-        if (lease_->renewal_policy().is_renewed())
+        if (lease_->renewal_policy().has_auto_renewal())
           replica_->renew_until(lease_->renewal_policy().limit());
       }
       const Admission now = spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
@@ -107,11 +107,11 @@ class MajorityLease::Repair final : public BackgroundOperation {
 MajorityLease::MajorityLease(RoutedLock lock, Replicas replicas)
     : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    if (is_replica_held(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();
+    if (is_replica_held(replicas_[rank])) tokens_[rank] = replicas_[rank]->single_fencing_token();
   }
 }
 
-FencingToken MajorityLease::only_token() const {
+FencingToken MajorityLease::single_fencing_token() const {
   const std::string& key = spec().key.text();
   throw InvalidKey(fmt::format("\"{}\" has a separate fencing token on each server: pass the lease "
                                "to fence(), or use fencing_tokens()",
@@ -157,7 +157,8 @@ Clock::time_point MajorityLease::next_watchdog_check() const {
 
 std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
   if (state() == State::held) {
-    if (renewal_policy().is_renewed() && Clock::now() < renewal_policy().limit()) start_repairs();
+    if (renewal_policy().has_auto_renewal() && Clock::now() < renewal_policy().limit())
+      start_repairs();
     return next_watchdog_check();
   }
   cancel_repairs();

@@ -49,7 +49,7 @@ ServerAddress socket_endpoint(const GetAddress& get_address, int descriptor) {
 
 /// Returns whether `descriptor` is connected from the local port `local_port` to `peer`, which must
 /// be a numeric address.
-[[nodiscard]] inline bool is_connection(int descriptor, std::uint16_t local_port,
+[[nodiscard]] inline bool has_endpoints(int descriptor, std::uint16_t local_port,
                                         const ServerAddress& peer) {
   return socket_endpoint(getsockname, descriptor).port == local_port &&
          socket_endpoint(getpeername, descriptor) == peer;

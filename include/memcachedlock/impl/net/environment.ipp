@@ -52,7 +52,7 @@ std::optional<TlsOptions> tls_from_environment() {
   if (state == OnOffSetting::unknown) {
     throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
                                     detail::redacted_setting(setting),
-                                    detail::stray_text_hint("it", setting)));
+                                    detail::malformed_setting_hint("it", setting)));
   }
   if (state == OnOffSetting::off && tls == TlsOptions{}) return std::nullopt;
   if (state == OnOffSetting::unset && tls == TlsOptions{}) {
@@ -101,7 +101,7 @@ bool notifications_disabled() {
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
                     "notifications are off{}\n",
-                    redacted_setting(setting), stray_text_hint("it", setting)));
+                    redacted_setting(setting), malformed_setting_hint("it", setting)));
   }
   return true;
 }

@@ -25,8 +25,8 @@ class HandshakeThrottle {
   /// Permission to run one handshake. Destroy it when the handshake is over.
   using Permit = std::unique_ptr<HandshakeThrottle, ReleasePermit>;
 
-  static constexpr std::chrono::milliseconds first_pause{500};
-  static constexpr std::chrono::milliseconds longest_pause{2'000};
+  static constexpr std::chrono::milliseconds initial_max_backoff{500};
+  static constexpr std::chrono::milliseconds max_backoff_cap{2'000};
 
   enum class Priority {
     urgent,   ///< Never waits.
@@ -43,7 +43,7 @@ class HandshakeThrottle {
   Mutex mutex_;
   unsigned handshakes_in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.
-  std::chrono::milliseconds max_backoff_ MCL_GUARDED_BY(mutex_) = first_pause;
+  std::chrono::milliseconds max_backoff_ MCL_GUARDED_BY(mutex_) = initial_max_backoff;
   Clock::time_point backoff_until_ MCL_GUARDED_BY(mutex_){};
   Clock::time_point next_optional_handshake_at_ MCL_GUARDED_BY(mutex_){};
 };

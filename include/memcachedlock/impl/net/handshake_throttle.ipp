@@ -23,7 +23,7 @@ HandshakeThrottle::Permit HandshakeThrottle::try_begin(Priority priority, Clock:
 void HandshakeThrottle::note_timeout(Clock::time_point now) {
   const MutexLock lock(mutex_);
   backoff_until_ = now + random_time_below(max_backoff_);
-  max_backoff_ = std::min(2 * max_backoff_, longest_pause);
+  max_backoff_ = std::min(2 * max_backoff_, max_backoff_cap);
 }
 
 void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_point now) {
@@ -31,7 +31,7 @@ void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_p
   const MutexLock lock(mutex_);
   next_optional_handshake_at_ = now + pause_to_duration_ratio * (now - start_time);
   backoff_until_ = {};
-  max_backoff_ = first_pause;
+  max_backoff_ = initial_max_backoff;
 }
 
 }  // namespace memcachedlock::detail

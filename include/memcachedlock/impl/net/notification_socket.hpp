@@ -71,7 +71,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// socket.
   [[nodiscard]] std::string address(const std::string& peer);
   /// Like address(), but never opens the socket.
-  [[nodiscard]] std::string known_address() const;
+  [[nodiscard]] std::string address_if_open() const;
   /// Tells a waiter that it has been granted the lock. A waiter in another process is notified only
   /// if `notify_remote` is set. Does not block.
   void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool notify_remote);
@@ -92,7 +92,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// most once every 5 s.
   [[nodiscard]] bool is_open() const { return has_channel_.load(); }
   /// Whether notifications have been arriving reliably, in which case waiters can poll less often.
-  [[nodiscard]] bool is_trusted() const {
+  [[nodiscard]] bool are_notifications_reliable() const {
     return is_open() && miss_score_.load() < unreliable_miss_score;
   }
   /// Records that a notification has arrived.

@@ -265,7 +265,7 @@ std::string NotificationSocket::address(const std::string& peer) {
   return channel_ ? channel_->address : "-";
 }
 
-std::string NotificationSocket::known_address() const {
+std::string NotificationSocket::address_if_open() const {
   if (!is_open()) return "-";
   const auto current_channel = channel();
   return current_channel ? current_channel->address : "-";

@@ -198,9 +198,9 @@ std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const OpenSslScope& 
 
 TlsOptions validated_tls_options(TlsOptions tls) {
   const std::string malformed_setting_hints =
-      stray_text_hint("TlsOptions::ca_file", tls.ca_file) +
-      stray_text_hint("TlsOptions::certificate_file", tls.certificate_file) +
-      stray_text_hint("TlsOptions::key_file", tls.key_file);
+      malformed_setting_hint("TlsOptions::ca_file", tls.ca_file) +
+      malformed_setting_hint("TlsOptions::certificate_file", tls.certificate_file) +
+      malformed_setting_hint("TlsOptions::key_file", tls.key_file);
   validate_and_make_absolute(tls.ca_file, "TlsOptions::ca_file");
   validate_and_make_absolute(tls.certificate_file, "TlsOptions::certificate_file");
   validate_and_make_absolute(tls.key_file, "TlsOptions::key_file");

@@ -49,7 +49,7 @@ class TlsRelay {
   enum class Until { sent, responded };
   /// The maximum payload of a TLS record, in bytes. Requests passed to forward_request() may be up
   /// to twice this size, because they must fit into the socket buffers while nobody reads them.
-  static constexpr std::size_t record_size = 16'384;
+  static constexpr std::size_t max_tls_record_size = 16'384;
   /// Sends to the server any request bytes that libmemcached has written to the loopback connection
   /// and that the relay thread has not forwarded yet. Throws Failure.
   void flush(std::chrono::milliseconds limit);

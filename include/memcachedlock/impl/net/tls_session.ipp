@@ -31,7 +31,7 @@ std::string certificate_advice(long verify_result, const std::string& name) {
       return fmt::format(
           "it is not valid for the name \"{}\"; list the server under a name in its certificate, "
           "or set TlsOptions::server_name to such a name{}",
-          redacted_setting(name), stray_text_hint("that name", name));
+          redacted_setting(name), malformed_setting_hint("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
     case X509_V_ERR_CERT_NOT_YET_VALID:
@@ -105,7 +105,7 @@ int record_rejected_ca(int is_valid, X509_STORE_CTX* store_context) {
     const auto* const ssl = static_cast<SSL*>(
         X509_STORE_CTX_get_ex_data(store_context, SSL_get_ex_data_X509_STORE_CTX_idx()));
     *static_cast<std::string*>(SSL_get_ex_data(ssl, 0)) =
-        text_or_oom([&] { return subject_of(certificate); });
+        text_or_out_of_memory([&] { return subject_of(certificate); });
   }
   return is_valid;
 }

@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 class PoolBudget {
  public:
   /// The limit from set_thread_limit(), or 0 for none. A forked child inherits it.
-  static inline constinit std::atomic<std::size_t> chosen_limit{0};
+  static inline constinit std::atomic<std::size_t> configured_thread_limit{0};
 
   /// Returns whether a pool of `pool_size` threads may start another one. `total_thread_count` is
   /// the number of running background threads in the whole library. Throws std::bad_alloc.
@@ -60,7 +60,7 @@ class PoolBudget {
     const auto is_over = [total_thread_count](std::size_t limit) {
       return limit != 0 && total_thread_count > limit;
     };
-    return is_over(chosen_limit) || is_over(half_system_limit_);
+    return is_over(configured_thread_limit) || is_over(half_system_limit_);
   }
   [[nodiscard]] bool is_thread_shortage() const noexcept {
     const Clock::time_point until = shortage_until_;

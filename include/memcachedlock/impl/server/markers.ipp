@@ -53,7 +53,7 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
   if (!admission.needs_marker) return true;
 
   const CacheGeneration& cache_generation = admission.cache_generation;
-  const std::string marker_entry = granted_marker_entry(cache_generation.metadata_id);
+  const std::string marker_entry = granted_marker_text(cache_generation.metadata_id);
   const Connection::Write write{.key = granted_marker_name,
                                 .command = Server::Command::append_or_add,
                                 .log_ops = marker_entry,

@@ -42,7 +42,7 @@ void remove_metadata(Server& server, std::string_view key);
 /// before locks are granted.
 bool is_confirmed(const std::optional<VersionedMetadata>& versioned);
 /// Returns the metadata's id, or 0 if there is no metadata or this version cannot parse it.
-std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned);
+std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& versioned);
 /// Replaces the server metadata if it still has the CAS id `expected_cas`. Returns the metadata
 /// that the server has afterward. `key` appears only in errors.
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
@@ -58,7 +58,7 @@ bool list_contains_server(std::string_view list, std::string_view server);
 /// Errors quote at most this many bytes of an item that this version cannot parse.
 constexpr std::size_t max_excerpt_size = 120;
 /// Returns the first `max_excerpt_size` bytes of `text`, with invisible characters escaped.
-std::string printable_prefix(std::string_view text);
+std::string printable_excerpt(std::string_view text);
 /// Throws the ServerError for server metadata that this version cannot parse.
 [[noreturn]] void raise_unrecognized_metadata(const Server& server, std::string_view text,
                                               const Key& key);

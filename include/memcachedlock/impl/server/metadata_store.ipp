@@ -82,7 +82,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     if (const auto legacy_epoch = parse_legacy_epoch(legacy_item))
       reading.legacy_fencing_epoch = legacy_epoch->fencing_epoch;
 
-    const auto metadata = make_metadata(reading, server.clock().latest_time());
+    const auto metadata = make_metadata(reading, server.clock().max_current_time());
     was_written = metadata && (!expected_cas || connection.is_cas_valid(*expected_cas));
     Connection::Write request{.key = metadata_key};
     if (was_written) {
@@ -129,7 +129,7 @@ bool is_confirmed(const std::optional<VersionedMetadata>& versioned) {
   return versioned && versioned->parsed && versioned->parsed->confirmed;
 }
 
-std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned) {
+std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& versioned) {
   return versioned && versioned->parsed ? versioned->parsed->id : 0;
 }
 
@@ -165,7 +165,7 @@ bool list_contains_server(std::string_view list, std::string_view server) {
   return false;
 }
 
-std::string printable_prefix(std::string_view text) {
+std::string printable_excerpt(std::string_view text) {
   return escape_invisible(text.substr(0, max_excerpt_size));
 }
 
@@ -174,7 +174,7 @@ void raise_unrecognized_metadata(const Server& server, std::string_view text, co
       fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
                   "clients of a server, or delete the item if no lock is held",
-                  Key::server_item(server.options().prefix), server.name(), printable_prefix(text),
+                  Key::server_item(server.options().prefix), server.name(), printable_excerpt(text),
                   text.size() > max_excerpt_size ? "..." : ""),
       key.text(), server.name());
 }

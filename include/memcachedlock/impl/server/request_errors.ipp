@@ -24,7 +24,7 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
     // waiting for more input. Testing for that takes time, so skip it if other requests are queued
     // behind this one (as a FailFastScope indicates).
     const bool may_test_protocol =
-        failure.is_first_request && !has_responded_before && !FailFastScope::is_active();
+        failure.did_first_request_time_out && !has_responded_before && !FailFastScope::is_active();
     return may_test_protocol ? explain_outage(address_, options_) : std::nullopt;
   }
   if (failure.kind == Kind::bad_response || !has_responded_before)
@@ -36,8 +36,8 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
 void RequestErrors::raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
                           std::string_view key) const {
   const auto server_error = [&](std::string_view text) {
-    return ServerError(fmt::format("{} {}{}", name_, text, key_context(key)), std::string(key),
-                       name_);
+    return ServerError(fmt::format("{} {}{}", name_, text, key_suffix_for_message(key)),
+                       std::string(key), name_);
   };
   if (failure.kind == Failure::Kind::misconfigured || failure.kind == Failure::Kind::auth_failed)
     throw server_error(failure.what());
@@ -55,10 +55,11 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
   // because a path may contain any character.
   const std::string hint = address_.is_unix_socket() && address_.host.ends_with(":0")
                                ? "; a Unix socket has no port, so remove \":0\""
-                               : stray_text_hint("its path", address_.host);
+                               : malformed_setting_hint("its path", address_.host);
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
-  return Unavailable(fmt::format("{} is unavailable: {}{}{}", name_, cause, hint, key_context(key)),
-                     std::string(key), name_);
+  return Unavailable(
+      fmt::format("{} is unavailable: {}{}{}", name_, cause, hint, key_suffix_for_message(key)),
+      std::string(key), name_);
 }
 
 void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
@@ -73,7 +74,7 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
   throw Unavailable(
       fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
                   "slow, or raise ClientOptions::connections{}",
-                  name_, options_.connections, waited.count(), key_context(key)),
+                  name_, options_.connections, waited.count(), key_suffix_for_message(key)),
       std::string(key), name_);
 }
 

@@ -178,7 +178,7 @@ class RestartTracker {
   // The id that the server metadata had when this client last learned that a lock was granted.
   std::uint64_t last_granted_metadata_id_ MCL_GUARDED_BY(atfork_mutex) = 0;
   ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);  // the server's last reported time and uptime
-  ObservedState known_ MCL_GUARDED_BY(atfork_mutex);
+  ObservedState observed_state_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

@@ -73,12 +73,12 @@ bool RestartTracker::ObservedState::is_newer_than(const ServerMetadata& metadata
 
 RestartTracker::ObservedState RestartTracker::copy_observed_state() const {
   const MutexLock lock(atfork_mutex);
-  return known_;
+  return observed_state_;
 }
 
 void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   const MutexLock lock(atfork_mutex);
-  ObservedState& next = known_;
+  ObservedState& next = observed_state_;
   next.flushes = flushes;
   next.max_lease = std::max(next.max_lease, lease);
   next.max_earlier_lease = std::max(next.max_earlier_lease, lease);
@@ -94,19 +94,19 @@ void RestartTracker::note_reading(const ClockReading& reading) {
 
 void RestartTracker::note_metadata_seen(const ServerMetadata& metadata) {
   const MutexLock lock(atfork_mutex);
-  if (metadata.id == known_.id) metadata_last_seen_at_ = Clock::now();
+  if (metadata.id == observed_state_.id) metadata_last_seen_at_ = Clock::now();
 }
 
 void RestartTracker::note_grant(std::uint64_t id) {
   const MutexLock lock(atfork_mutex);
   last_granted_metadata_id_ = id;
-  if (id == known_.id) known_.has_granted = true;
+  if (id == observed_state_.id) observed_state_.has_granted = true;
 }
 
 bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(atfork_mutex);
-  const ObservedState& current = known_;
+  const ObservedState& current = observed_state_;
   if (metadata.id == current.id) metadata_last_seen_at_ = Clock::now();
 
   // Also check that memcached has not restarted, because its items can survive a restart (option
@@ -168,7 +168,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
 
 bool RestartTracker::needs_last_flush_time(const ServerMetadata& found) const {
   const MutexLock lock(atfork_mutex);
-  return known_.id == 0 && last_granted_metadata_id_ != found.id &&
+  return observed_state_.id == 0 && last_granted_metadata_id_ != found.id &&
          reading_.uptime >= min_uptime_without_pause.count();
 }
 
@@ -177,55 +177,56 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
   const MutexLock lock(atfork_mutex);
-  if (known_.is_newer_than(found, cas, incarnation))
+  if (observed_state_.is_newer_than(found, cas, incarnation))
     return std::nullopt;  // another thread has already observed newer metadata
 
   std::optional<milliseconds> lost_lease_duration;
-  if (found.id != known_.id) {
-    const bool knew_previous_metadata = known_.id != 0;
+  if (found.id != observed_state_.id) {
+    const bool knew_previous_metadata = observed_state_.id != 0;
     if (knew_previous_metadata)
-      lost_lease_duration = std::max({restart_window_, known_.max_lease, found.max_lease});
+      lost_lease_duration = std::max({restart_window_, observed_state_.max_lease, found.max_lease});
     begin_cache_generation(found.id, now);
 
     // If locks may have been erased, acquires must pause briefly. Otherwise this client could
     // acquire a key before its holder has restored the lock.
-    known_.may_have_lost_locks =
+    observed_state_.may_have_lost_locks =
         knew_previous_metadata ||
         !has_long_uptime_without_flush(found, incarnation, reading_, last_flush);
   }
 
   // A lower epoch would make fencing tokens decrease.
-  assert(found.fencing_epoch >= known_.fencing_epoch);
-  known_.fencing_epoch = found.fencing_epoch;
-  known_.cas = cas;
-  known_.incarnation = incarnation;
-  known_.created_at = found.created_at;
-  known_.max_lease = std::max({known_.max_lease, found.max_lease, lease});
+  assert(found.fencing_epoch >= observed_state_.fencing_epoch);
+  observed_state_.fencing_epoch = found.fencing_epoch;
+  observed_state_.cas = cas;
+  observed_state_.incarnation = incarnation;
+  observed_state_.created_at = found.created_at;
+  observed_state_.max_lease = std::max({observed_state_.max_lease, found.max_lease, lease});
   estimate_generation_start();
   return lost_lease_duration;
 }
 
 void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
-  if (known_.id != 0) {
+  if (observed_state_.id != 0) {
     // Remember that this client used the server before this restart or flush, which makes it wait
     // for a full lease under RestartGuard::known. A client that saw the previous metadata only
     // during its first 1.5 s (the restart pause) is still treated as new.
     if (metadata_last_seen_at_ >= end_of_pause(restart_window_))
-      known_.has_witnessed_restart = true;
-    known_.previous_ids.at(known_.previous_id_count++ % known_.previous_ids.size()) =
-        known_.id;  // for has_reappeared()
+      observed_state_.has_witnessed_restart = true;
+    observed_state_.previous_ids.at(observed_state_.previous_id_count++ %
+                                    observed_state_.previous_ids.size()) =
+        observed_state_.id;  // for has_reappeared()
   }
 
-  known_.id = id;
+  observed_state_.id = id;
 
   // The restart or flush may have happened earlier, but assume that it happened now. A wait that
   // starts too early could end while an erased lease is still running.
-  known_.generation_start = known_.metadata_first_seen_at = now;
-  known_.previous_metadata_last_seen_at = std::exchange(metadata_last_seen_at_, now);
+  observed_state_.generation_start = observed_state_.metadata_first_seen_at = now;
+  observed_state_.previous_metadata_last_seen_at = std::exchange(metadata_last_seen_at_, now);
 
-  known_.has_granted = last_granted_metadata_id_ == id;
-  known_.max_erased_lease.reset();
-  known_.max_earlier_lease = known_.max_lease;
+  observed_state_.has_granted = last_granted_metadata_id_ == id;
+  observed_state_.max_erased_lease.reset();
+  observed_state_.max_earlier_lease = observed_state_.max_lease;
 }
 
 /// Shortens the wait after a restart or flush by counting it from when the new metadata was
@@ -233,63 +234,67 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
 /// already existed while the client still saw the previous one. The address then probably leads to
 /// a different server, whose metadata age does not show when the locks were lost.
 void RestartTracker::estimate_generation_start() {
-  if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.created_at) return;
+  if (reading_.incarnation() != observed_state_.incarnation ||
+      reading_.time <= observed_state_.created_at)
+    return;
 
   // Cap the age, because a larger one could overflow the clock's nanoseconds.
   constexpr std::chrono::seconds max_age = std::chrono::hours(24 * 365);
   constexpr std::chrono::seconds rounding_margin{2};
   const Clock::time_point created_at =
       reading_.received_at -
-      std::min(std::chrono::seconds(reading_.time - known_.created_at), max_age);
-  if (!known_.has_witnessed_restart ||
-      created_at - rounding_margin > known_.previous_metadata_last_seen_at)
-    known_.generation_start = std::min(known_.generation_start, created_at);
+      std::min(std::chrono::seconds(reading_.time - observed_state_.created_at), max_age);
+  if (!observed_state_.has_witnessed_restart ||
+      created_at - rounding_margin > observed_state_.previous_metadata_last_seen_at)
+    observed_state_.generation_start = std::min(observed_state_.generation_start, created_at);
 }
 
 /// Returns when the period ends in which only earlier holders may lock after a restart or flush.
 /// Once any client has been granted a new lock, those holders may no longer restore theirs, so the
 /// period is over for all clients.
 Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
-  if (!known_.may_have_lost_locks || known_.has_granted) return {};
-  return known_.generation_start + std::min(pause, limit);
+  if (!observed_state_.may_have_lost_locks || observed_state_.has_granted) return {};
+  return observed_state_.generation_start + std::min(pause, limit);
 }
 
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  std::optional<milliseconds> earlier_lease) {
   const MutexLock lock(atfork_mutex);
   Admission admission{.is_admitted = true,
-                      .fencing_epoch = known_.fencing_epoch,
-                      .cache_generation = {known_.incarnation, known_.id}};
+                      .fencing_epoch = observed_state_.fencing_epoch,
+                      .cache_generation = {observed_state_.incarnation, observed_state_.id}};
   if (guard == RestartGuard::off) return admission;
 
   // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
   // until the time reserved for that (the restart pause) is over.
-  admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
+  admission.needs_marker = !observed_state_.has_granted && now >= end_of_pause(pause);
   admission.is_after_restart_or_flush =
-      known_.has_witnessed_restart || was_created_after_flush(known_.id);
+      observed_state_.has_witnessed_restart || was_created_after_flush(observed_state_.id);
 
   // With RestartGuard::known, only a client that used the server before the restart waits for the
   // full lease. A new client cannot tell a restart from the server's first start, so it waits only
   // for the short restart pause.
-  admission.is_restart_pause = guard == RestartGuard::pause ||
-                               (guard == RestartGuard::known && !known_.has_witnessed_restart);
+  admission.is_restart_pause =
+      guard == RestartGuard::pause ||
+      (guard == RestartGuard::known && !observed_state_.has_witnessed_restart);
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(restart_window_);
   } else {
     // An acquire waits for the length of its own lease, but no longer than the longest lease that
     // the restart or flush can have erased. That limit is frozen once the first acquire has
     // finished waiting, because a longer lease that appears afterward belongs to a new lock.
-    std::optional<milliseconds>& max_erased_lease = known_.max_erased_lease;
+    std::optional<milliseconds>& max_erased_lease = observed_state_.max_erased_lease;
     if (max_erased_lease && earlier_lease)
       max_erased_lease =
-          std::min(*max_erased_lease, std::max(known_.max_earlier_lease, *earlier_lease));
+          std::min(*max_erased_lease, std::max(observed_state_.max_earlier_lease, *earlier_lease));
 
     // The key's holder from before the restart may have had the same lease. If it is suspended, it
     // cannot restore its lock, so wait until that lease has expired.
-    const milliseconds guarded = std::min(lease, max_erased_lease.value_or(lease));
-    admission.retry_at =
-        known_.generation_start + with_clock_drift(std::max(restart_window_, guarded));
-    if (!max_erased_lease && now >= admission.retry_at) max_erased_lease = known_.max_lease;
+    const milliseconds lease_to_wait_out = std::min(lease, max_erased_lease.value_or(lease));
+    admission.retry_at = observed_state_.generation_start +
+                         with_clock_drift(std::max(restart_window_, lease_to_wait_out));
+    if (!max_erased_lease && now >= admission.retry_at)
+      max_erased_lease = observed_state_.max_lease;
   }
   admission.is_admitted = now >= admission.retry_at;
   return admission;
@@ -297,12 +302,12 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 
 std::uint64_t RestartTracker::id() const {
   const MutexLock lock(atfork_mutex);
-  return known_.id;
+  return observed_state_.id;
 }
 
 bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
-  const ObservedState& current = known_;
+  const ObservedState& current = observed_state_;
   return found.id != current.id && sent_at > current.metadata_first_seen_at &&
          std::find(current.previous_ids.begin(), current.previous_ids.end(), found.id) !=
              current.previous_ids.end();
@@ -310,7 +315,7 @@ bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_poi
 
 bool RestartTracker::was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const {
   const MutexLock lock(atfork_mutex);
-  return known_.id == id && cas > known_.cas;
+  return observed_state_.id == id && cas > observed_state_.cas;
 }
 
 }  // namespace memcachedlock::detail

@@ -47,12 +47,12 @@ class KeyStats {
   [[nodiscard]] bool has_request_in_flight() const;
   /// Notes that the memcached item with the hash `item_hash` (RoutedLock::item_hash()) contained a
   /// lock record, rather than unrelated data, when it was last read.
-  void note_record(std::size_t item_hash);
-  void forget_record();
+  void note_item_is_lock_record(std::size_t item_hash);
+  void forget_item_is_lock_record();
   /// Returns whether the item held a lock record within the last second. Only then is it safe to
   /// append a log operation without reading first, because the item might belong to another
   /// application.
-  [[nodiscard]] bool is_known_record(std::size_t item_hash) const;
+  [[nodiscard]] bool is_item_known_as_lock_record(std::size_t item_hash) const;
   /// Notes that the lock had room for one more holder. `capacity` is the lock's maximum number of
   /// holders, or 0 if it was full.
   void note_free_capacity(std::size_t item_hash, Capacity capacity);
@@ -69,9 +69,9 @@ class KeyStats {
   /// can compact a log that is far too long. Usually returns 0. The call clears the stored log
   /// length, so each sighting of a long log causes at most one delay.
   [[nodiscard]] std::chrono::microseconds take_compaction_delay();
-  /// Notes the server list (LockSpec::list_hash) with which this process last held the lock.
-  void note_holder_server_list(std::size_t list_hash);
-  [[nodiscard]] bool was_held_with_server_list(std::size_t list_hash) const;
+  /// Notes the server list (LockSpec::server_list_hash) with which this process last held the lock.
+  void note_holder_server_list(std::size_t server_list_hash);
+  [[nodiscard]] bool was_held_with_server_list(std::size_t server_list_hash) const;
 
  private:
   std::atomic<std::int64_t> typical_hold_us_{0};

@@ -93,13 +93,15 @@ bool KeyStats::has_request_in_flight() const { return is_recent(requested_at_ns_
 
 std::size_t KeyStats::waiters() const { return waiter_count_.load(std::memory_order_relaxed); }
 
-void KeyStats::note_record(std::size_t item_hash) {
+void KeyStats::note_item_is_lock_record(std::size_t item_hash) {
   tagged_record_seen_at_.store(tag_with_item_hash(item_hash, now_ms()), std::memory_order_relaxed);
 }
 
-void KeyStats::forget_record() { tagged_record_seen_at_.store(0, std::memory_order_relaxed); }
+void KeyStats::forget_item_is_lock_record() {
+  tagged_record_seen_at_.store(0, std::memory_order_relaxed);
+}
 
-bool KeyStats::is_known_record(std::size_t item_hash) const {
+bool KeyStats::is_item_known_as_lock_record(std::size_t item_hash) const {
   constexpr auto max_age = std::chrono::duration_cast<std::chrono::milliseconds>(hint_lifetime);
   const std::uint64_t tagged_time = tagged_record_seen_at_.load(std::memory_order_relaxed);
   const auto noted_at = static_cast<std::uint32_t>(tagged_time);
@@ -115,7 +117,7 @@ void KeyStats::note_free_capacity(std::size_t item_hash, Capacity capacity) {
 bool KeyStats::had_room_for(std::size_t item_hash, Capacity capacity) const {
   return tagged_free_capacity_.load(std::memory_order_relaxed) ==
              tag_with_item_hash(item_hash, capacity) &&
-         is_known_record(item_hash);
+         is_item_known_as_lock_record(item_hash);
 }
 
 void KeyStats::note_record_size(const Record& record) {
@@ -138,11 +140,11 @@ microseconds KeyStats::take_compaction_delay() {
   return random_time_below(microseconds(2'000LL << std::min(obsolete_op_ratio - 2, max_doublings)));
 }
 
-void KeyStats::note_holder_server_list(std::size_t list_hash) {
-  holder_list_hash_.store(list_hash, std::memory_order_relaxed);
+void KeyStats::note_holder_server_list(std::size_t server_list_hash) {
+  holder_list_hash_.store(server_list_hash, std::memory_order_relaxed);
 }
-bool KeyStats::was_held_with_server_list(std::size_t list_hash) const {
-  return holder_list_hash_.load(std::memory_order_relaxed) == list_hash;
+bool KeyStats::was_held_with_server_list(std::size_t server_list_hash) const {
+  return holder_list_hash_.load(std::memory_order_relaxed) == server_list_hash;
 }
 
 }  // namespace memcachedlock::detail

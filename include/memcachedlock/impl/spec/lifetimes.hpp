@@ -9,7 +9,7 @@
 namespace memcachedlock::detail {
 
 /// How long a waiter may take to acknowledge that it got the lock.
-constexpr std::chrono::milliseconds confirmation_grace{2'000};
+constexpr std::chrono::milliseconds grant_ack_grace_period{2'000};
 
 /// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,
 /// would be a significant delay in comparison.
@@ -21,20 +21,20 @@ constexpr bool is_short_lease(std::chrono::milliseconds lease) {
 /// normally the lease duration. For the short initial lease of with_zlock(), it is the full
 /// `timeout`, so that a stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules
 /// of growing leases").
-std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::milliseconds lease);
+std::chrono::milliseconds min_item_ttl(const LockSpec& spec, std::chrono::milliseconds lease);
 /// Returns the TTL of a lock's memcached item when there may be waiters. The item also stores their
 /// queue, so it must outlive the holder's lease.
-std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
+std::chrono::milliseconds item_ttl_with_margin(std::chrono::milliseconds lease);
 
 /// Returns the lifetime for a record that is rewritten without a new lease. This preserves the
 /// item's expiry if it is known.
-Lifetime unchanged_lifetime(const Record& record);
+Lifetime lifetime_that_keeps_expiry(const Record& record);
 /// Returns an item lifetime that covers the longest lease in the record, plus a safety margin.
-Lifetime longest_lifetime(const Record& record);
+Lifetime lifetime_for_longest_lease(const Record& record);
 
 /// Returns the lifetime for a record whose only entry is starting a lease. The item lives longer if
 /// the lock can have several holders or was recently contended, so that other clients need not
 /// extend its expiry.
-Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& request);
+Lifetime record_lifetime_for_new_lease(std::string_view acquisition_id, const LockRequest& request);
 
 }  // namespace memcachedlock::detail

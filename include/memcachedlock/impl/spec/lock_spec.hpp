@@ -55,7 +55,7 @@ struct LockSpec {
             requested_first_lease.is_provisional && requested_first_lease.length < options.timeout},
         relies_on_lease(!requested_first_lease.is_provisional),
         is_replica(role == Role::replica),
-        list_hash(cluster->name_hash()),
+        server_list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
         stats(KeyStats::of_hash(key_hash)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
@@ -93,11 +93,13 @@ struct LockSpec {
     return this == &other ||
            (key.item() == other.key.item() && cluster->name() == other.cluster->name());
   }
-  [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
+  [[nodiscard]] std::size_t lock_hash() const { return server_list_hash + key_hash; }
 
   /// Returns whether the lease starts shorter than LockOptions::timeout and is lengthened by
   /// renewals.
-  [[nodiscard]] bool grows() const noexcept { return first_lease.length < options.timeout; }
+  [[nodiscard]] bool has_growing_lease() const noexcept {
+    return first_lease.length < options.timeout;
+  }
   /// Returns whether the application's function may run without the lock during an outage, because
   /// its database detects conflicting writes anyway.
   [[nodiscard]] bool is_fail_open() const noexcept {
@@ -146,7 +148,7 @@ struct LockSpec {
   const bool is_replica;  ///< Whether this is one replica of a majority lock.
   /// The hash of the server list as it was passed to the client. Clients that spell the same list
   /// differently therefore do not share an in-process queue of waiting threads.
-  const std::size_t list_hash;
+  const std::size_t server_list_hash;
   const std::size_t key_hash;  ///< The hash of the memcached item's name.
   KeyStats& stats;
   const Capacity capacity;
@@ -172,13 +174,15 @@ class RoutedLock {
   /// Returns the server lists that were used to choose the server.
   [[nodiscard]] const Membership& membership() const noexcept { return *membership_; }
   /// Returns whether the client's server lists are unchanged since the server was chosen.
-  [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
+  [[nodiscard]] bool is_server_list_unchanged() const {
+    return membership_ == &spec_->cluster->membership();
+  }
 
   /// Returns the lease duration that an acquire should write now. A short initial lease is raised
   /// to at least 16 round trips, because it must leave time for the acquire's response and for the
   /// first renewal, which takes five round trips if it has to connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
-    if (!spec_->grows()) return spec_->options.timeout;
+    if (!spec_->has_growing_lease()) return spec_->options.timeout;
     const auto min_lease = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
     return std::clamp(min_lease, spec_->first_lease.length, spec_->options.timeout);
   }
@@ -189,7 +193,7 @@ class RoutedLock {
     constexpr std::chrono::milliseconds min_significant_latency{5};
     const Clock::duration round_trip = server_->round_trips().smoothed();
     return round_trip >= min_significant_latency && 4 * round_trip >= spec_->stats.hold().typical &&
-           !is_skipped();
+           !is_breaker_open();
   }
 
   /// Returns the hash that identifies this key at this server in KeyStats.
@@ -200,7 +204,7 @@ class RoutedLock {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
   }
   /// Returns whether the server's circuit breaker is open for this kind of lock.
-  [[nodiscard]] bool is_skipped() const { return server_->breaker().skips(spec_->caller()); }
+  [[nodiscard]] bool is_breaker_open() const { return server_->breaker().skips(spec_->caller()); }
   /// Throws if the server's circuit breaker is open. Call this before locking an entry's mutex in
   /// order to fail fast, because a renewal may hold that mutex while it waits for the unresponsive
   /// server.

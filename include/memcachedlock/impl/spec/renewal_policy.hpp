@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 
 /// Returns by how much the remaining lease may fall short of the requested duration when an acquire
 /// returns. A shortfall below this is not worth an extra request to extend the lease.
-constexpr std::chrono::milliseconds lease_tolerance(std::chrono::milliseconds lease) {
+constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::milliseconds lease) {
   return lease / 100;
 }
 
@@ -49,12 +49,12 @@ class RenewalPolicy {
     return flags_.load() == all_flags;
   }
   /// Returns whether the next holder may reuse this lease's entry, and with it the fencing token.
-  [[nodiscard]] bool is_reusable() const;
+  [[nodiscard]] bool is_entry_reusable() const;
   /// Returns the time until which an expired lease can still be renewed: limit() for a provisional
   /// lease, and a time in the past otherwise. Such a late renewal is safe because no application
   /// code relies on a provisional lease, and finding the entry still in memcached proves that no
   /// other client has held the key.
-  [[nodiscard]] Clock::time_point resumable_until() const noexcept {
+  [[nodiscard]] Clock::time_point late_renewal_deadline() const noexcept {
     // Read the limit before the flag. Otherwise another thread could call expose() and renew_for()
     // in between, and the new limit would be applied to a lease that is no longer provisional.
     const Clock::time_point end = limit();
@@ -81,10 +81,12 @@ class RenewalPolicy {
   [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last_length) const;
 
   /// Returns whether the application has requested LockOptions::renew.
-  [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
+  [[nodiscard]] bool has_auto_renewal() const noexcept { return has_auto_renewal_.load(); }
   /// Returns whether the lease needs background renewals, either because the application requested
   /// them or because it started short and must grow to its full length().
-  [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec_.grows(); }
+  [[nodiscard]] bool needs_renewals() const noexcept {
+    return has_auto_renewal() || spec_.has_growing_lease();
+  }
   /// Returns the time beyond which the lease is not renewed. This is the end of
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
   /// length().
@@ -114,8 +116,8 @@ class RenewalPolicy {
   // releases a lease that no application code has seen.
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> full_length_;
-  std::atomic<bool> is_renewed_;                     // Never reset to false.
-  std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `is_renewed_` is set.
+  std::atomic<bool> has_auto_renewal_;               // Never reset to false.
+  std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `has_auto_renewal_` is set.
   std::atomic<Clock::time_point> renewal_deadline_;
 };
 

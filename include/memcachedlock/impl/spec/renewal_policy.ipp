@@ -41,42 +41,42 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec)
     : spec_(spec),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
-      is_renewed_(spec.options.renew),
+      has_auto_renewal_(spec.options.renew),
       max_hold_(spec.options.max_hold),
       renewal_deadline_(renewal_limit_from_now()) {
-  assert(!is_provisional() || (spec.is_fail_open() && !is_renewed()));
+  assert(!is_provisional() || (spec.is_fail_open() && !has_auto_renewal()));
 }
 
 // The growing, unexposed and provisional flags
 
 unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
-  if (!spec.grows()) return spec.relies_on_lease ? 0 : unexposed;
+  if (!spec.has_growing_lease()) return spec.relies_on_lease ? 0 : unexposed;
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
 /// The next thread may take over this lease's entry, including its fencing token, only if no
 /// application code has seen that token. A short initial lease also stops being reusable at
 /// use_full_length(), which is called when other code is about to rely on the lease.
-bool RenewalPolicy::is_reusable() const {
+bool RenewalPolicy::is_entry_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
 }
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.relies_on_lease) return false;
-  if (is_provisional() || is_reusable()) return true;
+  if (is_provisional() || is_entry_reusable()) return true;
 
   // A nested lock that is fail-open, or that has asked for a short initial lease itself, does not
   // need a full `timeout` of protection, so it accepts the lease as it is.
-  if (inner.is_fail_open() || inner.grows()) return false;
+  if (inner.is_fail_open() || inner.has_growing_lease()) return false;
 
   // A nested fail-closed lock normally accepts the outermost lock's lease as it is. However, if the
   // outer lock is fail-open or started with a short lease, its lease is deliberately short so that
   // other writers can overtake a slow one. That lease must be extended if less remains than the
   // nested lock's `timeout`.
-  const bool is_lease_sized_for_work = !spec_.is_fail_open() && !spec_.grows();
+  const bool is_lease_sized_for_work = !spec_.is_fail_open() && !spec_.has_growing_lease();
   return !is_lease_sized_for_work &&
-         remaining < inner.options.timeout - lease_tolerance(inner.options.timeout);
+         remaining < inner.options.timeout - max_lease_shortfall(inner.options.timeout);
 }
 
 void RenewalPolicy::use_full_length() noexcept { flags_.fetch_and(~growing); }
@@ -107,7 +107,7 @@ milliseconds RenewalPolicy::next_length(milliseconds last_length) const {
 // The time at which renewals stop
 
 Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
-  const bool is_renewed_only_to_grow = spec_.grows() && !is_renewed();
+  const bool is_renewed_only_to_grow = spec_.has_growing_lease() && !has_auto_renewal();
   if (is_renewed_only_to_grow) return Clock::now() + length();
 
   const milliseconds max_hold = max_hold_.load();
@@ -117,7 +117,7 @@ Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
 
 void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
   assert(!is_provisional());
-  if (is_renewed_.exchange(true)) return;
+  if (has_auto_renewal_.exchange(true)) return;
   max_hold_.store(max_hold);
   restart_renewal_limit();
 }
@@ -125,7 +125,7 @@ void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
 void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
   assert(spec_.is_replica);
   renewal_deadline_.store(limit);
-  is_renewed_.store(true);
+  has_auto_renewal_.store(true);
 }
 
 }  // namespace memcachedlock::detail

@@ -21,7 +21,7 @@ struct Contention {
   /// Whether the holder is in this process, in which case its release wakes the waiter.
   bool local = false;
   /// Whether the waiter will be notified when it is granted the lock.
-  bool notifiable = false;
+  bool can_be_notified = false;
   /// The next poll must happen by this time, when a holder or waiter ahead of us may expire. Nobody
   /// sends a notification for an expiry.
   Clock::time_point latest_poll_time = Clock::time_point::max();

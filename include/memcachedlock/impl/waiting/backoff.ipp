@@ -23,7 +23,7 @@ Clock::duration Backoff::after(const Contention& contention, Time now) {
 
 Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.holder != last_holder_) holder_first_seen_at_ = now;
-  if (contention.queue_position && contention.notifiable)
+  if (contention.queue_position && contention.can_be_notified)
     return pause_with_notifications(contention);
   if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
   last_queue_position_.reset();

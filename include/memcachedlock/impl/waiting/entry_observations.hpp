@@ -21,7 +21,7 @@ namespace memcachedlock::detail {
 /// Returns how long a waiter may take to acknowledge that it got the lock before others consider it
 /// dead. The result has a lower bound, because the waiters behind it are declared dead after the
 /// same period, and need time to show that they are alive.
-[[nodiscard]] std::chrono::milliseconds confirmation_timeout(const Entry& entry);
+[[nodiscard]] std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry);
 
 /// Records the holders and waiters in `record`, which was read just before `now`. Returns, for each
 /// of them, the time since which it has been seen with the same update counter (Entry::count) and

@@ -40,7 +40,7 @@ struct EntryObservations {
   RecordObservation& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
     if (by_item_hash.size() >= eviction_threshold) {
       std::erase_if(by_item_hash, [&](const auto& item) {
-        return item.second.observed_at + 4 * confirmation_grace < now;
+        return item.second.observed_at + 4 * grant_ack_grace_period < now;
       });
       eviction_threshold = std::max(eviction_threshold, 2 * by_item_hash.size());
     }
@@ -57,8 +57,8 @@ struct EntryObservations {
 
 }  // namespace
 
-std::chrono::milliseconds confirmation_timeout(const Entry& entry) {
-  return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
+std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry) {
+  return std::clamp(entry.lease, grant_ack_grace_period / 10, grant_ack_grace_period);
 }
 
 std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& record,
@@ -77,7 +77,7 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   // waiters may then have been unable to update their entries, so discard what we observed about
   // them instead of mistaking them for dead.
   if (tracks_waiters &&
-      now - observation.observed_at > confirmation_timeout(*unconfirmed_holder) / 2)
+      now - observation.observed_at > grant_confirmation_timeout(*unconfirmed_holder) / 2)
     std::erase_if(observation.entries,
                   [](const EntryObservation& seen_before) { return !seen_before.is_holder; });
 

@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 /// Counts the consecutive hand-overs of a lock between threads of this process, and records when
 /// they began.
 struct Cohort {
-  unsigned passes = 0;
+  unsigned hand_over_count = 0;
   Clock::time_point since = Clock::now();
 };
 
@@ -40,7 +40,7 @@ struct Handoff {
   /// The expiry time that was written in the receiver's entry.
   std::int64_t end = 0;
   /// Whether the write also set the TTL of the memcached item.
-  bool with_expiry = false;
+  bool did_set_item_ttl = false;
   Cohort cohort;
   /// Set if the receiving thread takes over the previous holder's entry in memcached unchanged,
   /// which saves a write. In that case, `server` and `acquisition_id` are the only other fields

@@ -117,7 +117,7 @@ bool compact_log(Server& server, const Key& key, const Item& item, milliseconds 
     const Server::Write rewrite{.key = &key,
                                 .command = Server::Command::cas,
                                 .record = &*record,
-                                .lifetime = longest_lifetime(*record),
+                                .lifetime = lifetime_for_longest_lease(*record),
                                 .cas = cas};
     const Snapshot response =
         server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(deadline - Clock::now()));

@@ -74,7 +74,8 @@ class LocalQueue::Waiter {
   struct EntriesToRemove {
     /// The waiter's place in the queue in memcached, if no other waiter took it over.
     std::optional<QueueEntry> queue_entry;
-    std::optional<QueueEntry> unused;  ///< A lock that was handed to the waiter but never used.
+    std::optional<QueueEntry>
+        unused_entry;  ///< A lock that was handed to the waiter but never used.
   };
 
   /// `wake` is called whenever the sleep may have to end. It can run in any thread, with the
@@ -97,8 +98,8 @@ class LocalQueue::Waiter {
   void poll_after(Clock::duration pause);
   struct Sleep {
     std::optional<Clock::time_point> limit = {};
-    bool stop = false;    ///< End the sleep now, unless a hand-over is in progress.
-    bool queued = false;  ///< The waiter has also joined the queue in memcached.
+    bool should_end_now = false;          ///< End the sleep now, unless a hand-over is in progress.
+    bool is_queued_in_memcached = false;  ///< The waiter has also joined the queue in memcached.
   };
   /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at
   /// which the caller must call this function again (or earlier, if `wake` is invoked). Returns

@@ -66,7 +66,7 @@ struct LocalQueue::Node {
   // The deadline of the current sleep.
   std::optional<Clock::time_point> limit;
   // Whether the waiter has also joined the queue in memcached. Constant while the waiter sleeps.
-  bool queued = false;
+  bool is_queued_in_memcached = false;
 
   // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
   // is not at the front.
@@ -167,8 +167,8 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
   // false.
   if (node_->state == Node::State::lock_delivered) {
     Handoff& handoff = node_->handoff;
-    entries_to_remove.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
-                                std::move(handoff.acquisition_id)};
+    entries_to_remove.unused_entry = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
+                                      std::move(handoff.acquisition_id)};
   }
   node_->state = Node::State::dequeued;
   const bool was_first = is_first();
@@ -257,7 +257,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep&
   if (node_->state == Node::State::lock_delivered) return std::nullopt;
   const auto now = Clock::now();
   if (node_->state == Node::State::claimed) return now + max_sleep;
-  if (sleep.stop || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
+  if (sleep.should_end_now || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
   if (node_->may_poll_as_leading_reader || (is_first() && now >= queue_->first_waiter_poll_at_))
     return std::nullopt;
   Clock::time_point until = now + indefinite_sleep;
@@ -276,7 +276,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
   const MutexLock lock(queue_->mutex_);
   const bool is_new_sleep = node_->state == Node::State::awake;
   if (is_new_sleep) {
-    node_->queued = sleep.queued;
+    node_->is_queued_in_memcached = sleep.is_queued_in_memcached;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
     // One sleeping waiter, the timekeeper, checks the clock once per second for all. Take over that
@@ -310,7 +310,7 @@ LocalQueue::Claim::~Claim() {
 
 const LockRequest& LocalQueue::Claim::lock_request() const noexcept { return node_->lock_request; }
 
-bool LocalQueue::Claim::is_queued() const noexcept { return node_->queued; }
+bool LocalQueue::Claim::is_queued() const noexcept { return node_->is_queued_in_memcached; }
 
 bool LocalQueue::Claim::deliver(Handoff handoff) {
   const MutexLock lock(queue_->mutex_);

@@ -18,15 +18,15 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
   }
   if (holder.lease > spec.options.timeout)
     return "a shorter timeout to the lock with that lease, which may be an RLock inside its ZLock";
-  return spec.grows() ? "its ZLock a shorter timeout, and any RLock inside it too"
-                      : "its ZLock a first_lease or a shorter timeout";
+  return spec.has_growing_lease() ? "its ZLock a shorter timeout, and any RLock inside it too"
+                                  : "its ZLock a first_lease or a shorter timeout";
 }
 
 /// Returns a suffix for a queue warning if a slow server is causing the queue, and otherwise an
 /// empty string.
 std::string slow_server_hint(const RoutedLock& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
-  return text_or_oom([&] {
+  return text_or_out_of_memory([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
                        lock.server().round_trips().smoothed() / std::chrono::milliseconds(1));
   });
@@ -81,7 +81,7 @@ void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
   // any key is acquired there. So count this call only if the whole server has failed, and not if
   // the error affects only this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
-                         is_instance_of<ServerReplaced>(error) || lock.is_skipped();
+                         is_instance_of<ServerReplaced>(error) || lock.is_breaker_open();
   if (is_outage) ++lock.server().health().unlocked_runs;
   lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());

@@ -19,7 +19,7 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 
 /// Returns the text that a client appends to the `^granted` item to record that the server has
 /// granted a lock since its last restart or flush. `id` is the current ServerMetadata::id.
-[[nodiscard]] std::string granted_marker_entry(std::uint64_t id);
+[[nodiscard]] std::string granted_marker_text(std::uint64_t id);
 /// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
 /// the server's metadata had this `id`. The item's existence alone does not prove that, because a
 /// write from before a flush may have arrived after it. Earlier library versions store `1` instead

@@ -114,7 +114,7 @@ struct BasicEntry {
   /// Returns whether the holder can rely on a lease of `length`. While is_bounded() is true,
   /// waiters remove the entry once it has gone unrenewed for `lease`, so `length` must not exceed
   /// `lease`.
-  [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
+  [[nodiscard]] bool allows_lease_of(std::chrono::milliseconds length) const {
     return !is_bounded() || length <= lease;
   }
   [[nodiscard]] std::string_view owner() const {
@@ -128,7 +128,7 @@ struct BasicEntry {
     // Cut off the optional suffixes: the majority flag, and the key's name after a slash.
     return rest.substr(0, std::min(rest.find(majority_flag), rest.find('/')));
   }
-  [[nodiscard]] bool needs_majority() const {
+  [[nodiscard]] bool belongs_to_majority_lock() const {
     const auto label_start = who.find('@') + 1;
     return who.find(majority_flag, label_start) < who.find('/', label_start);
   }
@@ -215,7 +215,8 @@ struct Record {
   /// Returns whether memcached keeps the lock's item at least until `entry` expires. If the item's
   /// expiry time is unknown, returns `did_write_set_item_ttl`, which says that the caller's own
   /// write has just given the item a long enough TTL.
-  [[nodiscard]] bool outlasts(const Entry& entry, bool did_write_set_item_ttl) const noexcept {
+  [[nodiscard]] bool item_outlives_entry(const Entry& entry,
+                                         bool did_write_set_item_ttl) const noexcept {
     return expiry != 0 ? entry.end <= expiry : did_write_set_item_ttl;
   }
   /// Whether a new entry of this capacity would hold the lock at once.
@@ -255,7 +256,7 @@ struct ParsedLog {
 
 /// Placeholders for an entry's expiry time and notification address in log operations that are
 /// built in advance. The real values are known only when the operation is sent.
-constexpr std::int64_t end_filled_at_send = -1;
+constexpr std::int64_t expiry_filled_at_send = -1;
 constexpr std::string_view address_filled_at_send = "\x02";
 /// Replaces the placeholders for the expiry time and the notification address in `log_ops` with the
 /// given values.

@@ -39,7 +39,7 @@ constexpr char expiry_placeholder = '\x01';
 
 void append_expiry_field(std::string& text, std::int64_t end, bool has_bounded_flag) {
   text += has_bounded_flag ? ":0" : ":";
-  if (end == end_filled_at_send) {
+  if (end == expiry_filled_at_send) {
     text += expiry_placeholder;
   } else {
     append_number(text, static_cast<std::uint64_t>(end));

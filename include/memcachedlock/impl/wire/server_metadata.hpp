@@ -55,7 +55,7 @@ struct ServerMetadata {
 
   /// The maximum size of a server list in bytes. It is limited because every acquire reads the
   /// metadata.
-  static constexpr std::size_t max_list = 8'000;
+  static constexpr std::size_t max_list_bytes = 8'000;
   /// The most servers that libmemcached can distribute keys to.
   static constexpr std::size_t max_servers = 100;
   /// The maximum for `fencing_epoch` and `floor`. New epochs are the server's time in nanoseconds,

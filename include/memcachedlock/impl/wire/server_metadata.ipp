@@ -67,7 +67,7 @@ void append_list(std::string& text, const StoredServerList& list) {
 }
 
 std::optional<StoredServerList> parse_list(std::string_view text) {
-  if (text.size() > 4 * ServerMetadata::max_list) return std::nullopt;
+  if (text.size() > 4 * ServerMetadata::max_list_bytes) return std::nullopt;
   StoredServerList list;
   std::set<std::string> seen_servers;
   for (;;) {
@@ -85,7 +85,7 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
     list.text += ',';
     text.remove_prefix(comma + 1);
   }
-  if (list.text.size() > ServerMetadata::max_list) return std::nullopt;
+  if (list.text.size() > ServerMetadata::max_list_bytes) return std::nullopt;
   return list;
 }
 
@@ -131,7 +131,7 @@ std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
   if (metadata.id == 0) return {};
 
   const auto fencing_epoch = next_number(text);
-  const auto lease = next_lease(text);
+  const auto lease = next_lease_duration(text);
   const auto created_at = next_number(text);
   if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !created_at ||
       *created_at > max_unix_seconds)
@@ -167,7 +167,7 @@ std::string LegacyEpochItem::encode() const {
 std::optional<LegacyEpochItem> LegacyEpochItem::parse(std::string_view text) {
   if (next_word(text) != legacy_epoch_format_tag) return {};
   const auto fencing_epoch = next_number(text);
-  const auto lease = next_lease(text);
+  const auto lease = next_lease_duration(text);
   if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !text.empty()) return {};
   return LegacyEpochItem{*fencing_epoch, *lease};
 }

@@ -30,7 +30,7 @@ inline std::optional<std::uint64_t> next_number(std::string_view& text) {
 
 /// Parses a lease duration. Rejects values that this library never writes, because any application
 /// could have stored the item.
-inline std::optional<std::chrono::milliseconds> next_lease(std::string_view& text) {
+inline std::optional<std::chrono::milliseconds> next_lease_duration(std::string_view& text) {
   constexpr std::chrono::milliseconds max_lease = std::chrono::hours(24 * 30);
   const auto number = next_number(text);
   if (!number || *number > static_cast<std::uint64_t>(max_lease.count())) return {};
