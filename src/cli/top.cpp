@@ -256,7 +256,7 @@ class LockMonitor {
     for (const LockStatus& lock : sample.locks) {
       auto [found, is_new_lock] = histories_.try_emplace(lock.item);
       LockHistory& history = found->second;
-      if (is_new_lock) history.first_update = update_count_;
+      if (is_new_lock) history.first_seen_update_index = update_count_;
       ++history.updates_seen_held;
       // Release counts are comparable only while the lock has waiters. Without waiters, the record
       // may have been deleted between two updates, which resets its release count.
@@ -278,14 +278,14 @@ class LockMonitor {
   [[nodiscard]] double utilization(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
     return static_cast<double>(history.updates_seen_held) /
-           static_cast<double>(update_count_ - history.first_update);
+           static_cast<double>(update_count_ - history.first_seen_update_index);
   }
 
   /// Returns the number of acquisitions per second. If no releases have been counted, estimates the
   /// rate from the typical hold time and the fraction of time that the lock is held.
   [[nodiscard]] std::optional<double> acquisition_rate(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    if (history.counted_releases() > 0) return 1 / release_interval(history).count();
+    if (history.releases_since_baseline() > 0) return 1 / release_interval(history).count();
     // The estimate is unreliable under contention, because each handover takes an unknown time.
     if (lock.usual_hold.count() == 0 || history.was_contended) return std::nullopt;
     return utilization(lock) / std::chrono::duration<double>(lock.usual_hold).count();
@@ -301,13 +301,13 @@ class LockMonitor {
   };
   [[nodiscard]] std::optional<HandoverLatency> handover_latency(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    if (history.counted_releases() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
+    if (history.releases_since_baseline() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
     const auto mean_release_interval =
         std::chrono::duration_cast<std::chrono::microseconds>(release_interval(history));
     const auto time = mean_release_interval - lock.usual_hold;
     // The release count may be off by one, depending on whether an update sampled it just before or
     // just after a release. That limits the precision of the mean.
-    const auto uncertainty = mean_release_interval / history.counted_releases();
+    const auto uncertainty = mean_release_interval / history.releases_since_baseline();
     if (time < uncertainty) return HandoverLatency{.time = 2 * uncertainty, .is_upper_bound = true};
     return HandoverLatency{.time = time, .is_upper_bound = false};
   }
@@ -326,7 +326,7 @@ class LockMonitor {
 
   /// The history of one lock across updates.
   struct LockHistory {
-    int first_update = 0;
+    int first_seen_update_index = 0;
     int updates_seen_held = 0;
     int last_update = 0;
     bool has_waiters = false;
@@ -336,14 +336,14 @@ class LockMonitor {
     /// waiters at every update since then.
     Clock::time_point measurement_start;
     std::uint64_t baseline_releases = 0;
-    [[nodiscard]] std::int64_t counted_releases() const {
+    [[nodiscard]] std::int64_t releases_since_baseline() const {
       return static_cast<std::int64_t>(releases - baseline_releases);
     }
   };
   /// Returns the mean time from one release to the next.
   [[nodiscard]] std::chrono::duration<double> release_interval(const LockHistory& history) const {
     return (updated_at_ - history.measurement_start) /
-           static_cast<double>(history.counted_releases());
+           static_cast<double>(history.releases_since_baseline());
   }
   const MemcachedClient client_;
   const Scope scope_;

@@ -227,11 +227,11 @@ TEST_F(RestartTrackers, AnItemMadeAnewHasAHigherNumberThanAnyThatIsKnown) {
 TEST_F(RestartTrackers, AnItemThatComesBackIsAnotherServers) {
   observe({1, first_start, 1s}, 0ms);
   observe({2, first_start, 1s}, 10ms, 2);
-  EXPECT_FALSE(tracker.has_reappeared({2, first_start, 1s}, at(20ms)));
-  EXPECT_FALSE(tracker.has_reappeared({3, first_start, 1s}, at(20ms)));
-  EXPECT_FALSE(
-      tracker.has_reappeared({1, first_start, 1s}, at(5ms)));  // read before it was replaced
-  EXPECT_TRUE(tracker.has_reappeared({1, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.is_superseded_metadata({2, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.is_superseded_metadata({3, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.is_superseded_metadata({1, first_start, 1s},
+                                              at(5ms)));  // read before it was replaced
+  EXPECT_TRUE(tracker.is_superseded_metadata({1, first_start, 1s}, at(20ms)));
 }
 
 // An item with the known ID and a higher CAS id was never lost. So what it says now has come from
@@ -281,7 +281,7 @@ TEST_F(RestartTrackers, IgnoreAnEpochThatAStalledThreadReadBeforeAFlush) {
   const ServerMetadata current{2, first_start, 1s};
   observe(current, 0ms, /*cas=*/9);
   EXPECT_EQ(observe(flushed, 1s, /*cas=*/5), std::nullopt);
-  EXPECT_FALSE(tracker.has_reappeared(current, at(2s)));
+  EXPECT_FALSE(tracker.is_superseded_metadata(current, at(2s)));
 }
 
 }  // namespace

@@ -30,10 +30,10 @@ struct CommandResult {
 /// The signal that terminated the command, or 0. This process raises it on itself only after the
 /// library's exit handler has run, because that handler may still have to write the --at-least
 /// reservation to memcached.
-int final_signal = 0;
+int signal_to_reraise_at_exit = 0;
 
 void exit_by_final_signal() {
-  if (final_signal != 0) exit_by_signal(final_signal);
+  if (signal_to_reraise_at_exit != 0) exit_by_signal(signal_to_reraise_at_exit);
 }
 
 /// Returns whether the minimum lock time (--at-least) also applies if the command fails.
@@ -97,9 +97,10 @@ int run(const CommonOptions& common, const RunOptions& options) {
   const CommandResult result = run_under_lock(lock, signal_fd);
   if (result.exec_error != 0) return report_exec_failure(options, result.exec_error);
   const bool is_lost = result.lost && (!result.has_started || options.on_lost != OnLost::ignore);
-  if (!is_lost && WIFSIGNALED(result.status)) final_signal = WTERMSIG(result.status);
+  if (!is_lost && WIFSIGNALED(result.status)) signal_to_reraise_at_exit = WTERMSIG(result.status);
   const int exit_status = is_lost ? status::lost : WEXITSTATUS(result.status);
-  if (lock.reserves_beyond_lease) allow_quick_exit(signal_fd, exit_status, final_signal);
+  if (lock.reserves_beyond_lease)
+    allow_quick_exit(signal_fd, exit_status, signal_to_reraise_at_exit);
   return exit_status;
 }
 

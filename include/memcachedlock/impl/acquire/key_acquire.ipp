@@ -30,7 +30,7 @@ namespace {
 /// the nested acquire had to wait because memcached was down, restarted or flushed.
 bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
-                                    : lost.has_ended_early_while_unexposed();
+                                    : lost.has_lapsed_or_yielded();
 }
 
 }  // namespace

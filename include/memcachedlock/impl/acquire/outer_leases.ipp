@@ -74,10 +74,10 @@ bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
 /// The leases are given up together. If the owner gave up key A but kept key B, another client
 /// could take A and wait for B while the owner waits to get A back, which is a deadlock.
 void yield_outer_leases(const OwnerId& owner) {
-  const Clock::time_point newest_exposed_time = newest_exposed_lease_time(owner);
+  const Clock::time_point newest_exposed_lease_acquired_at = newest_exposed_lease_time(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
     const bool is_needed_for_lock_order =
-        lease->is_held() && lease->renewal_policy().since() <= newest_exposed_time;
+        lease->is_held() && lease->renewal_policy().since() <= newest_exposed_lease_acquired_at;
     if (is_needed_for_lock_order || !lease->renewal_policy().is_unexposed()) continue;
 
     lease->self_wait.advice =

@@ -61,15 +61,16 @@ IdsByAddress read_metadata_ids(const std::vector<std::string>& addresses, const 
 class IdHistory {
  public:
   bool record_and_check_reappeared(std::uint64_t id) {
-    if (!seen_.empty() && seen_.back() == id) return false;
-    const bool was_seen_before = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
-    seen_.push_back(id);
+    if (!seen_ids_.empty() && seen_ids_.back() == id) return false;
+    const bool was_seen_before =
+        std::find(seen_ids_.begin(), seen_ids_.end(), id) != seen_ids_.end();
+    seen_ids_.push_back(id);
     return was_seen_before && id != 0;
   }
-  [[nodiscard]] bool has_changed() const { return seen_.size() > 1; }
+  [[nodiscard]] bool has_changed() const { return seen_ids_.size() > 1; }
 
  private:
-  std::vector<std::uint64_t> seen_;
+  std::vector<std::uint64_t> seen_ids_;
 };
 
 /// Throws ServersDiffer if the addresses lead to several servers.

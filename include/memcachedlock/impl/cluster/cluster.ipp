@@ -117,7 +117,7 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
     // A restart never brings back an old metadata id, so this address must point to two servers,
     // and both could grant the same key (PROTOCOL.md, "One server list").
     auto metadata = latest.metadata->parsed;
-    if (tracker.has_reappeared(*metadata, latest.metadata->cas.sent_at))
+    if (tracker.is_superseded_metadata(*metadata, latest.metadata->cas.sent_at))
       raise_metadata_reappeared(membership_tracker_, server, *metadata, key);
 
     // Follow a server list change if the metadata shows one. Any other mismatch throws, because two
@@ -250,7 +250,7 @@ bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetada
   // replaced, because that reveals a second server behind the address, which may have granted the
   // key to another client.
   if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
-  if (server.restart_tracker().has_reappeared(*versioned->parsed, versioned->cas.sent_at))
+  if (server.restart_tracker().is_superseded_metadata(*versioned->parsed, versioned->cas.sent_at))
     return false;
 
   // A process that only renews leases must also notice a repointed host name or a server list

@@ -203,9 +203,10 @@ Membership MembershipTracker::membership_during_change(const Server& server,
   // If the old list has only one server, other clients may call that server by another name, so the
   // stored old list may differ from ours as text. If the new list matches ours, this is still the
   // server list change that this client already knows, so keep our spelling of the old list.
-  const bool is_same_change =
+  const bool is_known_change_from_single_server =
       next != nullptr && next == current.next && metadata.list.has_single_server();
-  if (list == nullptr && is_same_change && current.list->servers().size() == 1) list = current.list;
+  if (list == nullptr && is_known_change_from_single_server && current.list->servers().size() == 1)
+    list = current.list;
   return {list != nullptr ? list : &routing_of(metadata.list, server, key),
           next != nullptr ? next : &routing_of(*metadata.next, server, key)};
 }

@@ -127,16 +127,16 @@ class RecoveryProbe final : public Scheduler::Task {
     const bool is_in_use =
         cluster->client_object_count > 0 && is_in_server_lists(*cluster, server_);
     const bool should_continue =
-        (is_in_use && !is_costly_to_retry) || Clock::now() < in_demand_until_.load();
+        (is_in_use && !is_costly_to_retry) || Clock::now() < keep_probing_until_.load();
     return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;
   }
 
   void note_caller_demand() noexcept {
-    in_demand_until_.store(Clock::now() + std::chrono::seconds(5));
+    keep_probing_until_.store(Clock::now() + std::chrono::seconds(5));
   }
 
  private:
-  std::atomic<Clock::time_point> in_demand_until_{};
+  std::atomic<Clock::time_point> keep_probing_until_{};
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
 };

@@ -203,7 +203,7 @@ class Contender {
   Attempt accept_grant_notice(const GrantNotice& grant);
   /// Whether a waiter that was notified of its grant must acknowledge the grant in memcached before
   /// it may use the lock.
-  [[nodiscard]] bool must_acknowledge_before_use() const;
+  [[nodiscard]] bool must_confirm_before_use() const;
 
   /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
   /// recently that no lock may be granted yet. May replace `response` with a newer one.
@@ -280,8 +280,8 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// key that is held at `first`, tries to lock it at the other server without waiting, and returns
 /// nothing if it is not available there. This works even if that server has just restarted, because
 /// the lease at `first` already excludes other holders. Throws Unavailable, ServerError.
-std::optional<Granted> acquire_at_second_server(RoutedLock lock, std::string label,
-                                                HomeServer first, InheritedToken fence,
-                                                std::chrono::milliseconds lease);
+std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::string label,
+                                                        HomeServer first, InheritedToken fence,
+                                                        std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

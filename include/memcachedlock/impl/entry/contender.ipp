@@ -78,7 +78,7 @@ bool should_assume_out_of_memory(const RoutedLock& lock, int retries) {
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_rewrite(const Record& record, const RoutedLock& lock) {
   const milliseconds needed_item_lifetime =
-      min_item_ttl(*lock, lock->first_lease.length) + grant_ack_grace_period;
+      min_item_ttl(*lock, lock->first_lease.length) + confirmation_grace;
   const bool expires_soon =
       record.expiry != 0 &&
       record.expiry < lock.server().clock().lease_end_time(needed_item_lifetime);
@@ -603,7 +603,7 @@ Contender::Contended Contender::report_contention(Record record, const AcquireSt
 ///
 /// With a fail-open lock, the waiter may instead use the lock immediately, while a background
 /// thread sends the acknowledgment. Other clients give a new holder one lease duration, up to 2 s
-/// (`grant_ack_grace_period`), to acknowledge before they remove it. So until then, we rely on a
+/// (`confirmation_grace`), to acknowledge before they remove it. So until then, we rely on a
 /// lease of at most that length. We measure it from our last poll, which certainly preceded the
 /// grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
@@ -617,7 +617,7 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = queue_wait_.lease_from_notification(grant, *our_entry, writer_.lease());
-  if (!lease || must_acknowledge_before_use())
+  if (!lease || must_confirm_before_use())
     return process_response(writer_.extend(*our_entry, writer_.lease()));
 
   // The notification contains only our entry. Add a placeholder for the other entries, so that the
@@ -631,7 +631,7 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
                                      lease->length, GrantConfirmation::pending);
 }
 
-bool Contender::must_acknowledge_before_use() const {
+bool Contender::must_confirm_before_use() const {
   // A fail-closed or renewing holder relies on its full lease, so it cannot leave the
   // acknowledgment to a background thread. If the process stalled before that thread ran, another
   // client could take the lock within 2 s.
@@ -1018,9 +1018,9 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> acquire_at_second_server(RoutedLock lock, std::string label,
-                                                HomeServer first, InheritedToken fence,
-                                                milliseconds lease) {
+std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::string label,
+                                                        HomeServer first, InheritedToken fence,
+                                                        milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);

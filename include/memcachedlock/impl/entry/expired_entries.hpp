@@ -84,7 +84,7 @@ class ExpiredEntries {
 };
 
 /// Rewrites `record` so that each holder that has not acknowledged its grant expires within
-/// `grant_ack_grace_period` from now. Sends no request if no expiry time would change. This is best
+/// `confirmation_grace` from now. Sends no request if no expiry time would change. This is best
 /// effort, because a concurrent write makes the `cas` fail. Throws Unavailable, ServerError.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas);
 

@@ -69,11 +69,12 @@ bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point s
                                         Clock::time_point now) {
   const milliseconds allowed_time =
       holder.confirmed ? holder.lease : grant_confirmation_timeout(holder);
-  if (const auto ack_overdue_at = since + poll_interval_behind(holder); !holder.confirmed) {
-    if (now >= ack_overdue_at)
+  if (const auto confirmation_overdue_at = since + poll_interval_behind(holder);
+      !holder.confirmed) {
+    if (now >= confirmation_overdue_at)
       max_time_without_write_ = std::min(max_time_without_write_, allowed_time);
-    if (now < ack_overdue_at && is_short_lease(holder.lease))
-      latest_poll_time_ = std::min(latest_poll_time_, ack_overdue_at);
+    if (now < confirmation_overdue_at && is_short_lease(holder.lease))
+      latest_poll_time_ = std::min(latest_poll_time_, confirmation_overdue_at);
   }
   const auto end = since + allowed_time + drift_allowance(allowed_time);
   latest_poll_time_ =
@@ -189,11 +190,11 @@ std::string ExpiredEntries::removal_log_ops() const {
 }
 
 /// This cannot cut a live holder's lease short. Until a holder acknowledges that it got the lock,
-/// it relies on a lease of at most `grant_ack_grace_period` (2 s). That lease began before `record`
+/// it relies on a lease of at most `confirmation_grace` (2 s). That lease began before `record`
 /// was read, so it ends before the expiry time that we write. If the holder acknowledges before our
 /// `cas`, the `cas` fails. If it acknowledges afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
-  const std::int64_t end = server.clock().lease_end_time(grant_ack_grace_period);
+  const std::int64_t end = server.clock().lease_end_time(confirmation_grace);
   bool is_shortened = false;
   for (Entry& holder : std::span(record.entries).first(record.holders())) {
     if (holder.confirmed || end == 0 || holder.end <= end) continue;

@@ -43,7 +43,7 @@ struct Granted {
   /// When the lease began. A waiter that learned of its grant from a notification does not know the
   /// exact time, so it conservatively uses the time of its last poll.
   Clock::time_point started{};
-  /// The lease duration. It is at most 2 s (`grant_ack_grace_period`) until the holder has
+  /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has
   /// acknowledged the grant in memcached.
   std::chrono::milliseconds lease{0};
   bool confirmed = true;

@@ -85,7 +85,7 @@ class QueueWait {
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;
-  // Whether memcached keeps the lock's item for at least 2 s (`grant_ack_grace_period`) after our
+  // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our
   // last poll, which is the longest that we may use the lock without acknowledging the grant.
   bool item_outlives_grace_period_ = false;
   bool has_seen_grant_ = false;

@@ -42,7 +42,7 @@ void QueueWait::record_poll(const Record& record, const Entry& our_entry, const 
   last_poll_sent_at_ = response.sent_at;
   item_outlives_grace_period_ =
       record.expiry != 0 &&
-      record.expiry >= lock_.server().clock().lease_end_time(grant_ack_grace_period);
+      record.expiry >= lock_.server().clock().lease_end_time(confirmation_grace);
   has_notify_address_ = our_entry.notify_address != "-";
   if (our_entry.end == 0) {
     entry_valid_until_ = Clock::time_point::max();
@@ -64,17 +64,17 @@ std::optional<GrantNotice> QueueWait::take_grant() {
 
 std::optional<QueueWait::UnacknowledgedLease> QueueWait::lease_from_notification(
     const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
-  const milliseconds max_lease_without_ack = std::min(grant_ack_grace_period, requested_lease);
+  const milliseconds max_unconfirmed_lease = std::min(confirmation_grace, requested_lease);
   // An entry that we took over from another thread still stores that thread's lease duration. If it
   // is shorter than the lease computed here, other waiters could remove the entry while we rely on
   // it.
-  if (our_entry.lease < max_lease_without_ack) return std::nullopt;
-  const auto end = std::min(last_poll_sent_at_ + max_lease_without_ack, entry_valid_until_);
+  if (our_entry.lease < max_unconfirmed_lease) return std::nullopt;
+  const auto end = std::min(last_poll_sent_at_ + max_unconfirmed_lease, entry_valid_until_);
   // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
-  if (end - Clock::now() < max_lease_without_ack / 2 || !item_outlives_grace_period_ ||
+  if (end - Clock::now() < max_unconfirmed_lease / 2 || !item_outlives_grace_period_ ||
       !is_same_metadata)
     return std::nullopt;
   UnacknowledgedLease lease{

@@ -219,10 +219,10 @@ void JointEntries::add_entry_at_server(Server& second_server, RenewedEntry& exis
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now())});
-  auto second_grant =
-      acquire_at_second_server(RoutedLock(lock.spec(), second_server), std::move(holder_label),
-                               existing_entry.held_entry.home,
-                               {fence, existing_entry.held_entry.until.load()}, lease_length);
+  auto second_grant = acquire_second_list_change_entry(
+      RoutedLock(lock.spec(), second_server), std::move(holder_label),
+      existing_entry.held_entry.home, {fence, existing_entry.held_entry.until.load()},
+      lease_length);
   if (!second_grant) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",

@@ -131,7 +131,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether the lease ended before its `timeout`, and before any application code saw it.
   /// This happens if with_zlock()'s short initial lease expired without a renewal, or if a nested
   /// acquire released this lock so as not to hold it while waiting for another.
-  [[nodiscard]] bool has_ended_early_while_unexposed() const;
+  [[nodiscard]] bool has_lapsed_or_yielded() const;
 
   /// Starts renewing the lease in the background. If the lease needs no renewals, this only
   /// acknowledges to memcached that the waiter got the lock. Throws std::system_error if a thread

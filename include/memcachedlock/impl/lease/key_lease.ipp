@@ -144,7 +144,7 @@ const char* KeyLease::loss_advice() const noexcept {
          "broke the lock";
 }
 
-bool KeyLease::has_ended_early_while_unexposed() const {
+bool KeyLease::has_lapsed_or_yielded() const {
   if (!renewal_policy_.is_unexposed() || is_held()) return false;
   if (state() == State::ended) return true;
   return renewal_policy_.is_provisional() &&

@@ -111,7 +111,8 @@ class RestartTracker {
   /// Whether `found`, requested at `sent_at`, is metadata that this client had already seen
   /// replaced by newer metadata. A restart or flush never brings old metadata back, so two
   /// different servers must be responding at this address.
-  [[nodiscard]] bool has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const;
+  [[nodiscard]] bool is_superseded_metadata(const ServerMetadata& found,
+                                            Clock::time_point sent_at) const;
   /// Whether the metadata was modified since it was last observed but still has the same id, which
   /// means that the server was not restarted or flushed. A different server list in such metadata
   /// can only be the result of a deliberate server list change.

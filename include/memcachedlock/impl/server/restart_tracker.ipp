@@ -214,7 +214,7 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
       observed_state_.has_witnessed_restart = true;
     observed_state_.previous_ids.at(observed_state_.previous_id_count++ %
                                     observed_state_.previous_ids.size()) =
-        observed_state_.id;  // for has_reappeared()
+        observed_state_.id;  // for is_superseded_metadata()
   }
 
   observed_state_.id = id;
@@ -305,7 +305,8 @@ std::uint64_t RestartTracker::id() const {
   return observed_state_.id;
 }
 
-bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
+bool RestartTracker::is_superseded_metadata(const ServerMetadata& found,
+                                            Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
   const ObservedState& current = observed_state_;
   return found.id != current.id && sent_at > current.metadata_first_seen_at &&

@@ -9,7 +9,7 @@
 namespace memcachedlock::detail {
 
 /// How long a waiter may take to acknowledge that it got the lock.
-constexpr std::chrono::milliseconds grant_ack_grace_period{2'000};
+constexpr std::chrono::milliseconds confirmation_grace{2'000};
 
 /// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,
 /// would be a significant delay in comparison.

@@ -14,7 +14,7 @@ milliseconds item_ttl_with_margin(milliseconds lease) {
   // Add a generous margin, because only a `cas` can extend the item's expiry, and a `cas` keeps
   // failing under heavy contention.
   constexpr milliseconds min_margin = std::chrono::minutes(10);
-  return lease + std::max(lease + grant_ack_grace_period, min_margin);
+  return lease + std::max(lease + confirmation_grace, min_margin);
 }
 
 Lifetime lifetime_that_keeps_expiry(const Record& record) {

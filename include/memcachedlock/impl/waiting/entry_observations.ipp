@@ -40,7 +40,7 @@ struct EntryObservations {
   RecordObservation& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
     if (by_item_hash.size() >= eviction_threshold) {
       std::erase_if(by_item_hash, [&](const auto& item) {
-        return item.second.observed_at + 4 * grant_ack_grace_period < now;
+        return item.second.observed_at + 4 * confirmation_grace < now;
       });
       eviction_threshold = std::max(eviction_threshold, 2 * by_item_hash.size());
     }
@@ -58,7 +58,7 @@ struct EntryObservations {
 }  // namespace
 
 std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry) {
-  return std::clamp(entry.lease, grant_ack_grace_period / 10, grant_ack_grace_period);
+  return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
 }
 
 std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& record,
