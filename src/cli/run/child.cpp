@@ -368,7 +368,8 @@ void Child::reap_other_children() {
     siginfo_t info{};
     if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) != 0) return;
     if (info.si_pid == 0 || (info.si_pid == pid_ && !has_exited_)) return;
-    if (info.si_pid == guard_pid_) guard_pid_ = -1;  // the guard was killed
+    // The guard process, which kills the command if this process is killed, was itself killed.
+    if (info.si_pid == guard_pid_) guard_pid_ = -1;
     waitpid(info.si_pid, nullptr, 0);
   }
 }

@@ -45,7 +45,7 @@ bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
 }
 
 /// Creates the lease for a lock that was granted at one or two servers. Starts background renewal
-/// if the options request it, if this client has not yet acknowledged to memcached that it got the
+/// if the options request it, if this client has not yet confirmed to memcached that it got the
 /// lock, or if the lease starts shorter than its `timeout`.
 std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&& second) {
   const RoutedLock lock = first.lock;

@@ -86,7 +86,7 @@ class Contender {
   /// thread or the parent process.
   void forget() noexcept;
   /// Called when the acquire gives up. If our last read showed a client that was granted the lock
-  /// but has not acknowledged it, makes that client's entry expire soon. That client may have
+  /// but has not confirmed it, makes that client's entry expire soon. That client may have
   /// crashed, and without this, callers with short wait timeouts would always give up before they
   /// were allowed to remove its entry.
   void shorten_unconfirmed_grants() noexcept;
@@ -174,7 +174,7 @@ class Contender {
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& record, const Snapshot& snapshot);
-  /// Rewrites the record with a `cas` that acknowledges that we got the lock and restarts our
+  /// Rewrites the record with a `cas` that confirms that we got the lock and restarts our
   /// lease.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
@@ -201,7 +201,7 @@ class Contender {
   Contended report_contention(Record record, const AcquireState& state, const Response& response);
   /// Completes the acquire after a notification that we were granted the lock.
   Attempt accept_grant_notice(const GrantNotice& grant);
-  /// Whether a waiter that was notified of its grant must acknowledge the grant in memcached before
+  /// Whether a waiter that was notified of its grant must confirm the grant in memcached before
   /// it may use the lock.
   [[nodiscard]] bool must_confirm_before_use() const;
 

@@ -367,7 +367,7 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& record
     return lost_cas_race ? writer_.extend(our_entry, lease) : rewrite_with_lease(record, snapshot);
   }
 
-  // Renew the entry if we have not yet acknowledged that we got the lock, or if its stored expiry
+  // Renew the entry if we have not yet confirmed that we got the lock, or if its stored expiry
   // time is earlier than the one that we wrote.
   if (!our_entry.confirmed || our_entry.end < written.end) return writer_.extend(our_entry, lease);
 
@@ -598,14 +598,14 @@ Contender::Contended Contender::report_contention(Record record, const AcquireSt
   return result;
 }
 
-/// Handles a notification that we were granted the lock. The waiter normally acknowledges the grant
+/// Handles a notification that we were granted the lock. The waiter normally confirms the grant
 /// with a request, which starts its full lease.
 ///
 /// With a fail-open lock, the waiter may instead use the lock immediately, while a background
-/// thread sends the acknowledgment. Other clients give a new holder one lease duration, up to 2 s
-/// (`confirmation_grace`), to acknowledge before they remove it. So until then, we rely on a
-/// lease of at most that length. We measure it from our last poll, which certainly preceded the
-/// grant (PROTOCOL.md, "Rules of notifications").
+/// thread sends the confirmation. Other clients give a new holder one lease duration, up to 2 s
+/// (`confirmation_grace`), to confirm before they remove it. An unconfirmed lease therefore lasts
+/// at most that long. We measure the lease from our last poll, which certainly preceded the grant
+/// (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   auto record = Record::parse(grant.record);
   const Entry* const our_entry = record ? record->find(writer_.acquisition_id()) : nullptr;
@@ -633,11 +633,11 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
 
 bool Contender::must_confirm_before_use() const {
   // A fail-closed or renewing holder relies on its full lease, so it cannot leave the
-  // acknowledgment to a background thread. If the process stalled before that thread ran, another
+  // confirmation to a background thread. If the process stalled before that thread ran, another
   // client could take the lock within 2 s.
   if (!spec().is_fail_open() || spec().options.renew) return true;
   // A delayed request from our time as a waiter could still arrive and shorten our entry's expiry
-  // time. Once we have acknowledged the grant, such a request can only extend it.
+  // time. Once we have confirmed the grant, such a request can only extend it.
   if (has_unanswered_request_) return true;
   // During a server list change, and for a named owner, the notification does not carry enough
   // information to determine the fencing token.

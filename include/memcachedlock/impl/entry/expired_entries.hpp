@@ -1,7 +1,7 @@
 // Finds the holders and waiters of a lock that have expired, usually because their process has
 // crashed, and builds the writes that remove them.
 //
-// A waiter that is granted the lock must confirm, which means to acknowledge the grant by writing
+// A waiter that is granted the lock must confirm, which it does by writing
 // to its entry. Until then it is an unconfirmed holder, and expires after a short timeout.
 #pragma once
 
@@ -39,7 +39,7 @@ class ExpiredEntries {
   }
   /// How long we may wait without writing to our queue entry before other clients presume us dead.
   /// Normally there is no such limit. But when a client was granted the lock and fails to
-  /// acknowledge it, whoever removes that client also removes every waiter that has written nothing
+  /// confirm it, whoever removes that client also removes every waiter that has written nothing
   /// since the grant.
   [[nodiscard]] std::chrono::milliseconds max_time_without_write() const noexcept {
     return max_time_without_write_;
@@ -70,7 +70,7 @@ class ExpiredEntries {
   const RoutedLock& lock_;
   // The acquisition id and the version (Entry::count) of each expired entry.
   std::vector<std::pair<std::string, std::uint64_t>> expired_;
-  /// The acquisition ids of the waiters that wrote nothing while a new holder failed to acknowledge
+  /// The acquisition ids of the waiters that wrote nothing while a new holder failed to confirm
   /// its grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;
   std::optional<Clock::time_point> expiry_first_seen_at_;
@@ -83,7 +83,7 @@ class ExpiredEntries {
       0;  // the record's CAS id before we last appended removals
 };
 
-/// Rewrites `record` so that each holder that has not acknowledged its grant expires within
+/// Rewrites `record` so that each holder that has not confirmed its grant expires within
 /// `confirmation_grace` from now. Sends no request if no expiry time would change. This is best
 /// effort, because a concurrent write makes the `cas` fail. Throws Unavailable, ServerError.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas);

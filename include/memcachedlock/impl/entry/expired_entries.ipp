@@ -28,9 +28,9 @@ constexpr std::size_t max_removals_per_append = 16;
 Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + milliseconds(10); }
 
 /// Returns the polling interval for a waiter that is queued behind `entry`. If `entry` gets the
-/// lock but does not acknowledge that in time, it is removed, along with every waiter that wrote
+/// lock but does not confirm that in time, it is removed, along with every waiter that wrote
 /// nothing during that timeout. A live waiter needs three intervals to avoid this: one to notice
-/// the grant, one to see that the acknowledgment is late, and one to write to its own entry. So the
+/// the grant, one to see that the confirmation is late, and one to write to its own entry. So the
 /// interval is at most a third of the timeout.
 milliseconds poll_interval_behind(const Entry& entry) {
   return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
@@ -61,10 +61,10 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
   if (expired_.empty()) was_last_removal_rewrite_ = false;
 }
 
-/// Whether our own clock shows that `holder` has outlived its lease, or its time to acknowledge the
+/// Whether our own clock shows that `holder` has outlived its lease, or its time to confirm the
 /// grant. `since` is when this process first saw the holder's latest write, so the lease began no
 /// later than that. As a side effect, moves our next poll (`latest_poll_time_`) forward to when the
-/// holder will expire, and sets `max_time_without_write_` if its acknowledgment is late.
+/// holder will expire, and sets `max_time_without_write_` if its confirmation is late.
 bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
                                         Clock::time_point now) {
   const milliseconds allowed_time =
@@ -97,7 +97,7 @@ void ExpiredEntries::find_by_our_clock(const Record& record, const std::string& 
     if (!holder.confirmed)
       latest_expired_grant_time = std::max(latest_expired_grant_time, since[i]);
   }
-  // While a new holder is late in acknowledging its grant, every live waiter writes to its own
+  // While a new holder is late in confirming its grant, every live waiter writes to its own
   // entry. A waiter whose entry has not changed since that grant is therefore presumed dead.
   for (std::size_t i = holders; i < record.entries.size(); ++i) {
     const std::string& waiter = record.entries[i].acquisition_id;
@@ -145,7 +145,7 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
     if (!is_removal_delay_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(record.entries).first(holders), &Entry::confirmed)) {
     // Nothing has expired, so reset the timer with which we give the waiters ahead of us the first
-    // chance to remove an expired entry. Keep it running while a new holder has not acknowledged
+    // chance to remove an expired entry. Keep it running while a new holder has not confirmed
     // its grant. That holder may be dead too, and we should not wait a second time for waiters that
     // did not remove the previous one.
     expiry_first_seen_at_.reset();
@@ -189,10 +189,10 @@ std::string ExpiredEntries::removal_log_ops() const {
   return log_ops;
 }
 
-/// This cannot cut a live holder's lease short. Until a holder acknowledges that it got the lock,
+/// This cannot cut a live holder's lease short. Until a holder confirms that it got the lock,
 /// it relies on a lease of at most `confirmation_grace` (2 s). That lease began before `record`
-/// was read, so it ends before the expiry time that we write. If the holder acknowledges before our
-/// `cas`, the `cas` fails. If it acknowledges afterward, it sets a new expiry time.
+/// was read, so it ends before the expiry time that we write. If the holder confirms before our
+/// `cas`, the `cas` fails. If it confirms afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
   const std::int64_t end = server.clock().lease_end_time(confirmation_grace);
   bool is_shortened = false;

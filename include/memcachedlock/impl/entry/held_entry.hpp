@@ -44,7 +44,7 @@ struct Granted {
   /// exact time, so it conservatively uses the time of its last poll.
   Clock::time_point started{};
   /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has
-  /// acknowledged the grant in memcached.
+  /// confirmed the grant in memcached.
   std::chrono::milliseconds lease{0};
   bool confirmed = true;
   Cohort cohort = {};

@@ -64,7 +64,7 @@ class QueueWait {
     Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
   };
   /// Returns the short lease (2 s at most) on which the waiter can rely after the notification
-  /// `grant`, without sending a request. Returns nothing if the waiter must first acknowledge the
+  /// `grant`, without sending a request. Returns nothing if the waiter must first confirm the
   /// grant in memcached, for example because less than half of that lease remains or the server
   /// metadata may have changed.
   [[nodiscard]] std::optional<UnacknowledgedLease> lease_from_notification(
@@ -86,7 +86,7 @@ class QueueWait {
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;
   // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our
-  // last poll, which is the longest that we may use the lock without acknowledging the grant.
+  // last poll, which is the longest that we may use the lock without confirming the grant.
   bool item_outlives_grace_period_ = false;
   bool has_seen_grant_ = false;
   std::chrono::milliseconds entry_lifetime_{0};

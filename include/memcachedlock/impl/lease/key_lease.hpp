@@ -122,7 +122,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
   /// Returns the duration for which the lease was last granted or renewed. This can be less than
   /// the full duration while a short initial lease is still growing, before a waiter has
-  /// acknowledged that it got the lock, and near the end of `max_hold`.
+  /// confirmed that it got the lock, and near the end of `max_hold`.
   [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
   /// Returns the duration that a renewal would request now.
   [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
@@ -134,7 +134,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] bool has_lapsed_or_yielded() const;
 
   /// Starts renewing the lease in the background. If the lease needs no renewals, this only
-  /// acknowledges to memcached that the waiter got the lock. Throws std::system_error if a thread
+  /// confirms to memcached that the waiter got the lock. Throws std::system_error if a thread
   /// can't be started, which cannot happen shortly after prepare_renewal().
   virtual void start_renewal() = 0;
   /// Like start_renewal(), but if no thread can be started, the lease expires early and is reported

@@ -26,8 +26,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// A fail-open waiter that is notified that it got the lock acknowledges this to memcached only
-// after this delay. If it releases the lock sooner, the acknowledgment is never sent, which saves a
+// A fail-open waiter that is notified that it got the lock confirms this to memcached only
+// after this delay. If it releases the lock sooner, the confirmation is never sent, which saves a
 // request.
 constexpr milliseconds grant_confirmation_delay{50};
 
@@ -116,7 +116,7 @@ struct RenewedEntry::BackgroundRenewal {
   // The entry's position in the scheduler's batch.
   std::size_t index = 0;
   // Whether to report an `extended` event to the observer. False for a renewal that only
-  // acknowledges a grant or lengthens a short initial lease.
+  // confirms a grant or lengthens a short initial lease.
   bool should_report_extended = false;
   // For a failed renewal, tells the two causes apart: true if the server responded but did not
   // apply the write, and false if the request itself failed.

@@ -13,10 +13,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether noticeably more of this key's lease has elapsed than a few round trips would
-/// take. That happens if the acquire got this key and then waited for another key, or for the same
-/// key on a second server (for a majority lock, or during a server list change). Always returns
-/// false for a fail-open lock, which is not promised a full lease.
+/// Returns whether this key's lease has been running for noticeably longer than a few round trips.
+/// That happens if the acquire got this key and then waited for another key, or for the same key on
+/// a second server (for a majority lock, or during a server list change). Always returns false for
+/// a fail-open lock, which is not promised a full lease.
 bool is_lease_partly_used(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = key.lease->last_lease_length();

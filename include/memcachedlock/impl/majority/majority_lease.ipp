@@ -177,8 +177,8 @@ std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
 
 /// Returns whether to acquire the key at server `rank` now. If we held the key there and lost it,
 /// an operator may have force-released the whole lock, in which case it must not be acquired again.
-/// So the result stays false until the leases at the other servers were due for renewal, which
-/// would detect a forced release.
+/// After a loss, this therefore returns false until the other replicas have had time to renew,
+/// because a renewal detects a forced release.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
   if (!repairs_[rank].expired() || is_replica_held(replicas_[rank])) return false;

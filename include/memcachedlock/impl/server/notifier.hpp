@@ -21,7 +21,7 @@ class Notifier {
   [[nodiscard]] NotificationSocket& socket() const noexcept { return socket_; }
   [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_off(); }
   /// Tells each holder in `record` that it now has the lock, unless that holder has already
-  /// acknowledged getting the lock or has the acquisition id `excluded_id`. `snapshot` is the read
+  /// confirmed getting the lock or has the acquisition id `excluded_id`. `snapshot` is the read
   /// that returned the record.
   void notify_holders(const Record& record, const Snapshot& snapshot,
                       std::string_view excluded_id = {}) const;

@@ -8,7 +8,7 @@
 
 namespace memcachedlock::detail {
 
-/// How long a waiter may take to acknowledge that it got the lock.
+/// How long a waiter may take to confirm that it got the lock.
 constexpr std::chrono::milliseconds confirmation_grace{2'000};
 
 /// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,

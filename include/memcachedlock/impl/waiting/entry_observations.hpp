@@ -18,7 +18,7 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how long a waiter may take to acknowledge that it got the lock before others consider it
+/// Returns how long a waiter may take to confirm that it got the lock before others consider it
 /// dead. The result has a lower bound, because the waiters behind it are declared dead after the
 /// same period, and need time to show that they are alive.
 [[nodiscard]] std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry);
@@ -26,7 +26,7 @@ namespace memcachedlock::detail {
 /// Records the holders and waiters in `record`, which was read just before `now`. Returns, for each
 /// of them, the time since which it has been seen with the same update counter (Entry::count) and
 /// in the same role (holder or waiter). Waiters are tracked only while some holder has not yet
-/// acknowledged that it got the lock. Thread-safe.
+/// confirmed that it got the lock. Thread-safe.
 [[nodiscard]] std::vector<Clock::time_point> observe_entries(const RoutedLock& lock,
                                                              const Record& record,
                                                              Clock::time_point now);

@@ -290,8 +290,8 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
   const auto until = next_wake_time(sleep);
   if (!until) handoff = end_sleep();
   if (!until || queue_->clock_checking_waiter_ != node_.get()) return until;
-  // The timekeeper wakes overdue waiters, because a waiter may have reached the front without being
-  // woken, or the machine may have been suspended.
+  // The waiter that checks the clock for the whole queue also wakes overdue waiters, because a
+  // waiter may have reached the front without being woken, or the machine may have been suspended.
   const auto now = Clock::now();
   if (!is_new_sleep) queue_->wake_overdue_waiters(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);

@@ -17,7 +17,7 @@
 // time, the field EXPIRY, at which memcached drops all entries. An op can postpone an END, but only
 // a rewrite can postpone EXPIRY.
 //
-// A waiter that is granted the lock confirms the grant: it writes to its entry to acknowledge that
+// A waiter that is granted the lock confirms the grant: it writes to its entry to show that
 // it got the lock. A named owner is an owner that several processes share, and its members are the
 // entries of those processes. PROTOCOL.md, "The record", describes the full format.
 #pragma once
@@ -81,7 +81,7 @@ struct BasicEntry {
   /// END: when the lease or the wait expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t end = 0;
   /// COUNT: the entry's version number. It is incremented when the entry's client renews its lease
-  /// or wait, acknowledges that it got the lock, or turns the lock into a reservation. A change
+  /// or wait, confirms that it got the lock, or turns the lock into a reservation. A change
   /// therefore shows other clients that this client is alive.
   std::uint64_t count = 0;
   /// SINCE_MS: the Unix time at which the entry began to wait or to hold, or 0 if unknown.
@@ -92,7 +92,7 @@ struct BasicEntry {
   /// Identifies the client as `OWNER@HOST:PID:THREAD`. OWNER is the encoded name of an owner that
   /// several processes share (OwnerId::word()), or `-` if the owner has no name.
   Text who;
-  /// Whether the client has acknowledged that it holds the lock, or got the lock without waiting.
+  /// Whether the client has confirmed that it holds the lock, or got the lock without waiting.
   /// If so, `end` is when its lease expires. Otherwise, `end` is when its wait expires.
   bool confirmed = false;
   /// Whether the lock is reserved for the entry's owner, which is not currently using it.
@@ -219,7 +219,8 @@ struct Record {
                                          bool did_write_set_item_ttl) const noexcept {
     return expiry != 0 ? entry.end <= expiry : did_write_set_item_ttl;
   }
-  /// Whether a new entry of this capacity would hold the lock at once.
+  /// Whether a new entry in the lock mode `capacity` (exclusive, shared or N slots) would hold the
+  /// lock immediately.
   [[nodiscard]] bool has_room_for(Capacity capacity) const;
   /// Whether a named owner, given by OwnerId::word(), holds the lock in this mode.
   [[nodiscard]] bool is_held_by(std::string_view owner, Capacity capacity) const;

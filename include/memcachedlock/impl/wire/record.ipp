@@ -292,7 +292,7 @@ bool LogReplayer::join(LogOp kind, std::string_view text) {
   EntryView& inserted_entry =
       *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(index), entry);
 
-  // Only a waiter has to acknowledge that it got the lock, so an entry that holds the lock as soon
+  // Only a waiter has to confirm that it got the lock, so an entry that holds the lock as soon
   // as it joins counts as confirmed.
   inserted_entry.confirmed =
       kind == LogOp::compacted_holder || (kind == LogOp::join && holds(inserted_entry));
