@@ -18,30 +18,30 @@ class LockRef {
   // NOLINTBEGIN(*-forwarding-reference-overload)
   template <class AnyLock>
   requires std::convertible_to<AnyLock, BasicLock&>
-  explicit(false) LockRef(AnyLock&& lock) noexcept : single_lock_(&static_cast<BasicLock&>(lock)) {}
+  explicit(false) LockRef(AnyLock&& lock) noexcept : one_(&static_cast<BasicLock&>(lock)) {}
   template <class AnyLock>
   requires std::convertible_to<AnyLock, LockSet&>
-  explicit(false) LockRef(AnyLock&& set) noexcept : lock_set_(&static_cast<LockSet&>(set)) {}
+  explicit(false) LockRef(AnyLock&& set) noexcept : set_(&static_cast<LockSet&>(set)) {}
   // NOLINTEND(*-forwarding-reference-overload)
 
   /// Calls `f` with the BasicLock or the LockSet.
   template <class F>
   decltype(auto) visit(const F& f) const {
-    return single_lock_ != nullptr ? f(*single_lock_) : f(*lock_set_);
+    return one_ != nullptr ? f(*one_) : f(*set_);
   }
   /// Returns the key, or the first key of a set, for error messages.
   [[nodiscard]] const std::string& key() const {
-    return single_lock_ != nullptr ? single_lock_->key() : lock_set_->keys().front();
+    return one_ != nullptr ? one_->key() : set_->keys().front();
   }
   /// Returns the name of the key's server, or an empty string for a set.
   [[nodiscard]] std::string server() const {
-    return single_lock_ != nullptr ? single_lock_->server() : std::string();
+    return one_ != nullptr ? one_->server() : std::string();
   }
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN LockCore& core() const noexcept;
 
  private:
-  BasicLock* single_lock_ = nullptr;
-  LockSet* lock_set_ = nullptr;
+  BasicLock* one_ = nullptr;
+  LockSet* set_ = nullptr;
 };
 
 }  // namespace memcachedlock::detail

@@ -189,9 +189,7 @@ class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
 
 class AsyncOperation::Task : public AsyncDriver {};
 
-LockCore& LockRef::core() const noexcept {
-  return single_lock_ != nullptr ? single_lock_->core() : lock_set_->core();
-}
+LockCore& LockRef::core() const noexcept { return one_ != nullptr ? one_->core() : set_->core(); }
 
 AsyncOperation::AsyncOperation(std::shared_ptr<Task> task) : task_(std::move(task)) {}
 AsyncOperation::~AsyncOperation() = default;
