@@ -321,7 +321,7 @@ TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeas
   const std::string neighbor = key_at(flushed, "c");
   for (const std::string& other : {before, after, neighbor}) {
     for (const auto work : {0ms, 350ms}) {
-      const std::vector keys{guarded, other};
+      std::vector keys{guarded, other};
       const auto inner = mcl::with_rlock(
           client, [&] { return keys; },
           [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); },
@@ -341,7 +341,7 @@ TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeas
 TEST_P(InnerGuardAtOneServer, ReportsAnOuterLeaseThatExpiresDuringTheGuardOfAnotherKey) {
   sim::sleep(2s);
   flush();
-  const std::vector keys{guarded, after};
+  std::vector keys{guarded, after};
   const auto inner = mcl::with_rlock(
       client, [&] { return keys; }, [] {});
   const auto outer = mcl::with_zlock<Conflict>(client, after, inner, {.timeout = 5s});

@@ -210,7 +210,7 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     // Clients with two different old lists could lock the same key on different servers.
     const Routing& old_list = membership_tracker.known().routing(metadata->list.text);
     if (summary.old_list != nullptr && summary.old_list != &old_list) {
-      problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
+      problems.push_back(fmt::format(R"({} uses the server list "{}", but other servers use "{}")",
                                      view.server->name(), old_list.text(),
                                      summary.old_list->text()));
     }
