@@ -84,7 +84,7 @@ TEST_F(CliList, AddingAServer) {
 
   const Ended moved = run({"servers", "move", "--to", both, "--yes", "--wait", "3s"});
   EXPECT_EQ(moved.status, 0) << moved.errors;
-  EXPECT_NE(moved.errors.find("waiting until leases"), std::string::npos) << moved.errors;
+  EXPECT_NE(moved.errors.find("waiting for leases"), std::string::npos) << moved.errors;
   EXPECT_NE(moved.output.find("all clients use " + both), std::string::npos) << moved.output;
   EXPECT_EQ(run_at(both, {"run", moving, "--no-wait", "--", "true"}).status, 1);  // still held
   std::ofstream(file("end")) << "now";
