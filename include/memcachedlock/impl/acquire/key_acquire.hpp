@@ -156,8 +156,6 @@ class KeyAcquire : public Operation {
   /// Warns once if the thread waits for a long time while holding another lock. May move `due`
   /// earlier so that the warning is issued on time.
   void warn_of_nested_wait(Clock::time_point& due);
-  /// Returns the id that links the events of one wait (Event::wait).
-  [[nodiscard]] std::uint64_t wait_event_id() const noexcept;
 
   const OwnerId& owner_;
   WaitContext& wait_;
@@ -173,5 +171,10 @@ class KeyAcquire : public Operation {
   std::shared_ptr<KeyLease> blocking_own_lease_;
   KeyHold result_;
 };
+
+/// Builds the event that tells the observer how an acquire ended and how long it took. If the key
+/// was contended, the event also closes the wait that the `contended` event opened.
+[[nodiscard]] Event make_outcome_event(EventKind kind, Clock::time_point acquire_started,
+                                       bool was_contended);
 
 }  // namespace memcachedlock::detail

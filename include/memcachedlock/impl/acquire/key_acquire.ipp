@@ -33,7 +33,19 @@ bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
                                     : lost.has_lapsed_or_yielded();
 }
 
+/// Returns the id that links the events of one wait (Event::wait).
+std::uint64_t wait_event_id(Clock::time_point acquire_started) noexcept {
+  return static_cast<std::uint64_t>(acquire_started.time_since_epoch().count());
+}
+
 }  // namespace
+
+Event make_outcome_event(EventKind kind, Clock::time_point acquire_started, bool was_contended) {
+  return {.kind = kind,
+          .duration = Clock::now() - acquire_started,
+          .ends_contention = was_contended,
+          .wait = was_contended ? wait_event_id(acquire_started) : 0};
+}
 
 KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner), wait_(wait) {
   reserve_cleanup_memory();
@@ -234,15 +246,11 @@ void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
   proceed_unlocked(cycle);
 }
 
-std::uint64_t KeyAcquire::wait_event_id() const noexcept {
-  return static_cast<std::uint64_t>(started_.time_since_epoch().count());
-}
-
 void KeyAcquire::notify_contended() {
   if (std::exchange(is_contended_, true)) return;
   Event event;
   event.kind = EventKind::contended;
-  event.wait = wait_event_id();
+  event.wait = wait_event_id(started_);
   routed_lock().notify(event);
 }
 
@@ -302,12 +310,8 @@ void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp 
   const bool was_contended = std::exchange(is_contended_, false);
   if (!spec().cluster->options().observer) return;
 
-  Event event;
-  event.kind = kind;
-  event.duration = Clock::now() - started_;
+  Event event = make_outcome_event(kind, started_, was_contended);
   event.detail = detail;
-  event.ends_contention = was_contended;
-  if (event.ends_contention) event.wait = wait_event_id();
   event.give_up = reason;
   if (kind == EventKind::acquired) event.token = result_.lease->fencing_token_for_events();
   routed_lock().notify(event);

@@ -5,6 +5,7 @@
 #include <span>
 #include <utility>
 
+#include "../acquire/key_acquire.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../waiting/wait_warnings.hpp"
 
@@ -176,13 +177,10 @@ void Turns::report_outcomes(EventKind kind) noexcept {
       std::rethrow_exception(error);
     } catch (const Error& cause) {
       if (runs_unlocked) warn_of_unlocked_run(lock, cause);
-      const auto wait_id = static_cast<std::uint64_t>(started.time_since_epoch().count());
-      lock.notify({.kind = kind,
-                   .duration = Clock::now() - started,
-                   .detail = cause.what(),
-                   .ends_contention = is_contended,
-                   .give_up = runs_unlocked ? GiveUp::none : GiveUp::unavailable,
-                   .wait = is_contended ? wait_id : 0});
+      Event event = make_outcome_event(kind, started, is_contended);
+      event.detail = cause.what();
+      if (!runs_unlocked) event.give_up = GiveUp::unavailable;
+      lock.notify(event);
     }
   }
 }
