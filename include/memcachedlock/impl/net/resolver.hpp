@@ -5,6 +5,8 @@
 #include <string>
 #include <vector>
 
+#include "memcachedlock/servers.hpp"
+
 namespace memcachedlock::detail {
 
 /// The result of resolving a host name.
@@ -27,8 +29,8 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit);
 /// next call.
 Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit);
 
-/// Returns whether `host` is a name that may later resolve to a different server, unlike an IP
-/// address or "localhost".
-bool is_hostname(const std::string& host);
+/// Returns whether `server` is identified by a name that may later resolve to a different host,
+/// unlike an IP address, "localhost" or the path of a Unix socket.
+bool has_hostname(const ServerAddress& server);
 
 }  // namespace memcachedlock::detail

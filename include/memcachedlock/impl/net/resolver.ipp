@@ -176,10 +176,12 @@ struct InFlightLookups {
 
 }  // namespace
 
-bool is_hostname(const std::string& host) {
+bool has_hostname(const ServerAddress& server) {
+  if (server.is_unix_socket() || server.host == "localhost") return false;
   in_addr address{};
-  return inet_pton(AF_INET, host.c_str(), &address) != 1 && host.find(':') == std::string::npos &&
-         host != "localhost";
+  const bool is_ipv4 = inet_pton(AF_INET, server.host.c_str(), &address) == 1;
+  const bool is_ipv6 = server.host.find(':') != std::string::npos;
+  return !is_ipv4 && !is_ipv6;
 }
 
 Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {

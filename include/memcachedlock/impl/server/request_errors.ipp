@@ -81,7 +81,7 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
 bool RequestErrors::is_costly_to_retry(const Failure& failure,
                                        const std::optional<ServiceProblem>& cause) const {
   using Kind = Failure::Kind;
-  if (!address_.is_unix_socket() && is_hostname(address_.host)) return true;
+  if (has_hostname(address_)) return true;
   if (failure.kind == Kind::not_listening || (cause && cause->is_not_listening)) return false;
   const bool was_connection_closed =
       failure.kind == Kind::disconnected || failure.kind == Kind::connection_rejected;
