@@ -82,7 +82,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   // Null once the operation has been reported or abandoned.
   std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);
   std::optional<StartTicket> start_ticket_ MCL_GUARDED_BY(mutex_);
-  bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
+  bool has_run_last_step_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 
   Mutex pool_mutex_{Mutex::pool};

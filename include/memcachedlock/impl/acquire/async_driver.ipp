@@ -51,8 +51,8 @@ class AsyncDriver::PoolTask final : public Scheduler::Task {
 };
 
 WaitContext AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
-  const auto wake = [weak = weak_from_this()] {
-    if (const auto self = weak.lock()) (void)self->schedule(Scheduler::Times::high_priority());
+  const auto wake = [weak_self = weak_from_this()] {
+    if (const auto self = weak_self.lock()) (void)self->schedule(Scheduler::Times::high_priority());
   };
   return {WaitMode::event_loop, limit ? std::optional(Clock::now() + *limit) : std::nullopt, wake,
           thread_label()};
@@ -103,11 +103,11 @@ void AsyncDriver::abandon() noexcept {
     return;
   // The operation may own this driver, so it is declared first and destroyed after the unlock.
   std::unique_ptr<BackgroundOperation> operation;
-  const EventBuffer buffer;
+  const EventBuffer event_buffer;
   const MutexLock lock(mutex_);
   start_ticket_.reset();
   operation = std::move(operation_);
-  if (operation && !has_ended_) operation->abandon();
+  if (operation && !has_run_last_step_) operation->abandon();
 }
 
 std::optional<Scheduler::Times> AsyncDriver::run(const PoolTask& pool_task) {
@@ -120,7 +120,8 @@ std::optional<Scheduler::Times> AsyncDriver::run(const PoolTask& pool_task) {
   }
   if (start_ticket_ && !start_ticket_->may_start() && !cancelled_.load())
     return Scheduler::Times::at(Clock::now() + max_sleep);
-  if (const auto next = has_ended_ ? std::nullopt : run_one_step()) return plan_next_step(*next);
+  if (const auto next = has_run_last_step_ ? std::nullopt : run_one_step())
+    return plan_next_step(*next);
   report();
   return std::nullopt;
 }
@@ -142,11 +143,11 @@ std::optional<Scheduler::Times> AsyncDriver::plan_next_step(const NextStep& next
 }
 
 void AsyncDriver::on_stop() {
-  const EventBuffer buffer;
+  const EventBuffer event_buffer;
   const MutexLock lock(mutex_);
   if (!operation_ || is_result_unwanted_.load()) return;
   try {
-    if (!has_ended_) operation_->finish_at_exit();
+    if (!has_run_last_step_) operation_->finish_at_exit();
   } catch (...) {
     error_ = std::current_exception();
   }
@@ -172,7 +173,7 @@ std::optional<NextStep> AsyncDriver::run_one_step() {
 /// If delivering the result throws, `operation_` stays set, so the pool thread tries to deliver it
 /// again later.
 void AsyncDriver::report() {
-  has_ended_ = true;
+  has_run_last_step_ = true;
   start_ticket_.reset();
   operation_->report(std::move(error_));
   operation_.reset();

@@ -20,7 +20,7 @@ class DeadlockWatch {
  public:
   /// `acquired_keys` lists the keys that the same multi-key acquire already holds. Sends no
   /// request.
-  DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> acquired_keys);
+  DeadlockWatch(SharedSpec wanted_lock, std::span<const KeyHold> acquired_keys);
   /// Sends requests to remove the wait edges. Edges that cannot be removed expire on their own.
   ~DeadlockWatch();
   DeadlockWatch(const DeadlockWatch&) = delete;
@@ -73,7 +73,7 @@ class DeadlockWatch {
 
   const SharedSpec wanted_lock_;
   const unsigned process_generation_ = process_generation();
-  const Clock::time_point started_ = Clock::now();
+  const Clock::time_point wait_started_at_ = Clock::now();
   Clock::time_point next_check_ = Clock::time_point::max();
   std::vector<HeldLock> held_locks_;
 };

@@ -28,13 +28,13 @@ constexpr std::size_t max_cycle_length = 64;
 
 }  // namespace
 
-DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> acquired_keys)
-    : wanted_lock_(std::move(wanted)) {
+DeadlockWatch::DeadlockWatch(SharedSpec wanted_lock, std::span<const KeyHold> acquired_keys)
+    : wanted_lock_(std::move(wanted_lock)) {
   for (const auto& lease : own_leases()) add_held_lock(lease);
   for (const KeyHold& key : acquired_keys) {
     if (key.kind == KeyHold::Kind::acquired) add_held_lock(key.lease);
   }
-  if (!held_locks_.empty()) next_check_ = started_ + first_deadlock_check_delay;
+  if (!held_locks_.empty()) next_check_ = wait_started_at_ + first_deadlock_check_delay;
 }
 
 DeadlockWatch::~DeadlockWatch() {
@@ -62,12 +62,13 @@ void DeadlockWatch::add_held_lock(const std::shared_ptr<KeyLease>& lease) {
 std::optional<std::string> DeadlockWatch::check() {
   const auto now = Clock::now();
   if (now < next_check_) return std::nullopt;
-  next_check_ = now + std::min<Clock::duration>(now - started_, max_deadlock_check_interval);
+  next_check_ =
+      now + std::min<Clock::duration>(now - wait_started_at_, max_deadlock_check_interval);
   // A forked child holds no locks, so it cannot be part of a cycle.
   if (process_generation_ != process_generation()) return std::nullopt;
 
   const NoCancellation no_cancellation;
-  const EventBuffer buffer;
+  const EventBuffer event_buffer;
   try {
     // Publish what this thread is waiting for before reading what the other threads are waiting
     // for. The last thread to enter a deadlock is then certain to see the whole cycle.
@@ -93,10 +94,11 @@ void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update) {
 
   const NoCancellation no_cancellation;
   const auto breaker_scope = wanted_lock_->breaker_scope();
-  for (auto& group : by_server) {
-    for_each_chunk(group.second, Server::max_locks_per_request, [&](std::span<HeldLock*> chunk) {
-      update_wait_edges(update, *group.first, chunk);
-    });
+  for (auto& server_and_locks : by_server) {
+    for_each_chunk(server_and_locks.second, Server::max_locks_per_request,
+                   [&](std::span<HeldLock*> chunk) {
+                     update_wait_edges(update, *server_and_locks.first, chunk);
+                   });
   }
 }
 
@@ -111,15 +113,15 @@ void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update, Server& server,
 
   std::vector<Connection::Write> writes;
   for (std::size_t index = 0; index < locks.size(); ++index) {
-    const std::optional<Cas>& stored_cas = locks[index]->wait_edge_cas;
+    const std::optional<Cas>& edge_cas = locks[index]->wait_edge_cas;
     const auto command = update == WaitEdgeUpdate::remove ? Server::Command::remove
-                         : stored_cas                     ? Server::Command::cas
+                         : edge_cas                       ? Server::Command::cas
                                                           : Server::Command::add;
     writes.push_back({.key = edge_keys[index],
                       .command = command,
                       .value = WaitEdge{wanted_lock_->key.item()}.encode(),
                       .expiry = wait_edge_ttl_seconds,
-                      .cas = stored_cas.value_or(Cas{})});
+                      .cas = edge_cas.value_or(Cas{})});
   }
 
   const auto found = server.write_and_read_items(writes, wanted_lock_->key.text());
@@ -132,18 +134,19 @@ std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
   std::vector<PathStep> path;
   for (Key lock = wanted_lock_->key; path.size() < max_cycle_length;) {
     const std::vector<std::string> holders = holders_of(lock);
-    const auto own_holder =
+    const auto own_acquisition_id =
         std::ranges::find_if(holders, [&](const auto& id) { return find_held_lock(id); });
-    if (own_holder != holders.end()) {
+    if (own_acquisition_id != holders.end()) {
       // A thread that waits for its own lock is a usage error, which has a separate warning.
       if (path.empty()) break;
-      path.push_back({std::move(lock), *own_holder});
+      path.push_back({std::move(lock), *own_acquisition_id});
       return path;
     }
 
-    auto waiting = first_waiting_holder(lock, holders);
-    if (!waiting) break;  // No holder is waiting, so the lock will eventually be released.
-    PathStep path_step{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
+    auto waiting_holder = first_waiting_holder(lock, holders);
+    if (!waiting_holder) break;  // No holder is waiting, so the lock will eventually be released.
+    PathStep path_step{std::exchange(lock, std::move(waiting_holder->second)),
+                       std::move(waiting_holder->first)};
     // This cycle does not include the calling thread, so the threads in it must break it.
     if (std::ranges::find(path, path_step) != path.end()) break;
     path.push_back(std::move(path_step));
@@ -174,8 +177,8 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
 
   for (std::size_t index = 0; index < found.size(); ++index) {
     const auto edge = found[index].lock ? WaitEdge::parse(found[index].lock->value) : std::nullopt;
-    if (auto next = edge ? Key::from_item(prefix(), edge->item) : std::nullopt)
-      return std::pair(holders[index], *std::move(next));
+    if (auto awaited_key = edge ? Key::from_item(prefix(), edge->item) : std::nullopt)
+      return std::pair(holders[index], *std::move(awaited_key));
   }
   return std::nullopt;
 }
@@ -194,9 +197,9 @@ std::string DeadlockWatch::describe_cycle(std::span<const PathStep> cycle) const
     text += fmt::format("\"{}\", whose holder waits for ", path_step.lock.text());
   // The path contains only memcached item names, which may be hashes of the keys. This thread holds
   // the last lock, so its readable key is taken from the lease.
-  const HeldLock* const held = find_held_lock(cycle.back().holder);
-  const Key& last = held != nullptr ? held->lease->spec().key : cycle.back().lock;
-  return text + fmt::format("\"{}\", which this thread holds", last.text());
+  const HeldLock* const own_lock = find_held_lock(cycle.back().holder);
+  const Key& own_lock_key = own_lock != nullptr ? own_lock->lease->spec().key : cycle.back().lock;
+  return text + fmt::format("\"{}\", which this thread holds", own_lock_key.text());
 }
 
 }  // namespace memcachedlock::detail

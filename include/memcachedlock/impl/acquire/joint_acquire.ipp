@@ -33,9 +33,9 @@ HandedOverLock::~HandedOverLock() {
 
 Handoff HandedOverLock::take() noexcept {
   assert(handoff_);
-  Handoff taken = *std::move(handoff_);
+  Handoff handoff = *std::move(handoff_);
   handoff_.reset();
-  return taken;
+  return handoff;
 }
 
 JointAcquire::JointAcquire(SharedSpec spec, OwnerId owner, const WaitContext& wait)
@@ -77,7 +77,7 @@ JointAcquire::Result JointAcquire::try_acquire_at_all_servers(
     Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
   if (handed_over != nullptr && &handed_over->server() != &lock_.server())
     restart_at_server(&handed_over->server());
-  for (int redirects = 0; redirects < max_redirects; ++redirects) {
+  for (int redirect_count = 0; redirect_count < max_redirects; ++redirect_count) {
     auto result = first_server_grant_ ? try_acquire_at_second_server()
                                       : try_acquire_at_first_server(
                                             join_policy, std::exchange(handed_over, nullptr));
@@ -139,12 +139,12 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   // server is sent to the second. The exception is a first server that no longer stores the key
   // because the server list change is complete. Its token may belong to a holder whose lease has
   // expired.
-  const FencingToken carried_token = first_server_grant_->is_first_server_obsolete
-                                         ? FencingToken{}
-                                         : first_server_grant_->first.named_owner_token();
+  const FencingToken first_server_token = first_server_grant_->is_first_server_obsolete
+                                              ? FencingToken{}
+                                              : first_server_grant_->first.named_owner_token();
   contender.home_servers().set_first_server(first_server_grant_->first.home,
                                             first_server_grant_->floor,
-                                            {carried_token, first_server_grant_->first.end()});
+                                            {first_server_token, first_server_grant_->first.end()});
   return handle_second_server_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
@@ -167,8 +167,9 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
   const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
   if (is_held_by_other && may_wait && !first_server_grant_->is_first_server_obsolete) {
-    const auto waited = Clock::now() - first_server_grant_->first.started;
-    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_server_pause)};
+    const auto time_since_first_grant = Clock::now() - first_server_grant_->first.started;
+    return Busy{std::clamp<Clock::duration>(time_since_first_grant / 4, milliseconds(1),
+                                            max_second_server_pause)};
   }
 
   Server& second_server = *first_server_grant_->other;

@@ -64,7 +64,7 @@ class KeyAcquire : public Operation {
   /// Takes over the start time and contention state of an earlier acquire by the same call, so that
   /// the observer sees one continuous wait instead of two. Must be called before the first step.
   void resume(Clock::time_point started, bool is_contended) noexcept {
-    started_ = std::min(started_, started);
+    started_at_ = std::min(started_at_, started);
     is_contended_ = is_contended;
   }
 
@@ -72,7 +72,7 @@ class KeyAcquire : public Operation {
   /// unless its kind is `none`.
   [[nodiscard]] const KeyHold& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
-  [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
+  [[nodiscard]] Clock::time_point started() const noexcept { return started_at_; }
   /// Returns when the acquire may try again, if it is waiting for an outage to end or for earlier
   /// leases to expire after a restart or flush (the restart guard). Otherwise returns nullopt.
   [[nodiscard]] std::optional<Clock::time_point> blocked_until() const {
@@ -111,14 +111,15 @@ class KeyAcquire : public Operation {
   [[nodiscard]] Reentry reenter();
   /// Completes the acquire with a newly granted lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
-  void proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost = nullptr);
+  void proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost_lease = nullptr);
   /// Completes the acquire without the lock, and stores the current exception in
   /// WaitContext::deferred so that the caller can report it later. Returns false without doing
   /// anything if `deferred` is null or memory runs out.
   [[nodiscard]] bool defer_outage_report() {
     if (wait_.deferred == nullptr) return false;
     try {
-      wait_.deferred->push_back({routed_lock(), started_, is_contended_, std::current_exception()});
+      wait_.deferred->push_back(
+          {routed_lock(), started_at_, is_contended_, std::current_exception()});
     } catch (const std::bad_alloc&) {
       return false;
     }
@@ -139,15 +140,15 @@ class KeyAcquire : public Operation {
   void set_blocked_until(Clock::time_point time) noexcept { blocked_until_ = time; }
 
  private:
-  /// Completes a reentrant acquire by sharing `held`, the owner's existing lease. The caller must
-  /// already have incremented the lease's hold count in the ReentryTable, and a failure decrements
-  /// it again. Returns `none` if the lease is no longer held. Throws if a necessary lease extension
-  /// fails.
-  [[nodiscard]] Reentry share_lease(const std::shared_ptr<KeyLease>& held);
-  /// Makes sure that the existing lease `held` is long enough for this reentrant acquire, and
-  /// checks whether this acquire's RestartGuard option requires a wait after a recent restart or
-  /// flush.
-  [[nodiscard]] Reentry prepare_to_share_lease(const std::shared_ptr<KeyLease>& held);
+  /// Completes a reentrant acquire by sharing `owner_lease`, the owner's existing lease. The caller
+  /// must already have incremented the lease's hold count in the ReentryTable, and a failure
+  /// decrements it again. Returns `none` if the lease is no longer held. Throws if a necessary
+  /// lease extension fails.
+  [[nodiscard]] Reentry share_lease(const std::shared_ptr<KeyLease>& owner_lease);
+  /// Makes sure that the existing lease `owner_lease` is long enough for this reentrant acquire,
+  /// and checks whether this acquire's RestartGuard option requires a wait after a recent restart
+  /// or flush.
+  [[nodiscard]] Reentry prepare_to_share_lease(const std::shared_ptr<KeyLease>& owner_lease);
   /// Registers a new lease in the ReentryTable. Returns the lease through which the owner holds the
   /// key, which differs from `lease` if another thread of the owner registered one first.
   [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);
@@ -159,7 +160,7 @@ class KeyAcquire : public Operation {
 
   const OwnerId& owner_;
   WaitContext& wait_;
-  Clock::time_point started_ = Clock::now();
+  Clock::time_point started_at_ = Clock::now();
   unsigned process_generation_ = process_generation();
   Clock::time_point blocked_until_{};
   bool is_contended_ = false;

@@ -28,9 +28,9 @@ namespace {
 /// This requires that no application code has seen the lost lease, and that the application is not
 /// to blame for the loss. That is the case if the lease ended before its configured duration, or if
 /// the nested acquire had to wait because memcached was down, restarted or flushed.
-bool may_replace_lost_lease(const KeyLease& lost, const WaitContext& wait) {
-  return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
-                                    : lost.has_lapsed_or_yielded();
+bool may_replace_lost_lease(const KeyLease& lost_lease, const WaitContext& wait) {
+  return wait.has_waited_for_server ? lost_lease.renewal_policy().is_unexposed()
+                                    : lost_lease.has_lapsed_or_yielded();
 }
 
 /// Returns the id that links the events of one wait (Event::wait).
@@ -63,10 +63,10 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   assert(result_.kind == KeyHold::Kind::none);
   std::optional<NextStep> next;
   {
-    const EventBuffer buffer;
+    const EventBuffer event_buffer;
     const bool is_blocking_call = wait_.mode == WaitMode::thread;
     if (is_blocking_call && is_contended_)
-      record_wait_as_loss_cause(spec(), Clock::now() - started_);
+      record_wait_as_loss_cause(spec(), Clock::now() - started_at_);
     next = advance(cancelled);
     if (is_blocking_call && is_contended_ && next) {
       warn_of_self_wait();
@@ -133,17 +133,17 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   return Reentry::entered;
 }
 
-KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& held) {
+KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& owner_lease) {
   // Undoes the increment of the hold count. If the owner has released all its other holds
   // meanwhile, ours is the last one, so the key must be released too.
   const auto undo_reentry = [&] {
-    if (ReentryTable::instance().leave(owner_, held, ReleaseMode::to_release))
-      (void)release({&held, 1}, {.await = Await::never});
+    if (ReentryTable::instance().leave(owner_, owner_lease, ReleaseMode::to_release))
+      (void)release({&owner_lease, 1}, {.await = Await::never});
   };
 
   Reentry reentry = Reentry::none;
   try {
-    reentry = prepare_to_share_lease(held);
+    reentry = prepare_to_share_lease(owner_lease);
   } catch (const std::exception&) {
     undo_reentry();
     throw;
@@ -153,18 +153,20 @@ KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& hel
     return reentry;
   }
 
-  held->renew_if_requested(spec().options);
-  result_ = {KeyHold::Kind::reentered, held};
+  owner_lease->renew_if_requested(spec().options);
+  result_ = {KeyHold::Kind::reentered, owner_lease};
   return Reentry::entered;
 }
 
-KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<KeyLease>& held) {
-  auto* const single_lease = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
+KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
+    const std::shared_ptr<KeyLease>& owner_lease) {
+  auto* const single_lease =
+      spec().is_majority() ? nullptr : static_cast<SingleLease*>(owner_lease.get());
   const bool needs_stricter_guard =
       single_lease != nullptr && single_lease->lacks_restart_guard_of(spec());
   const auto admission =
       needs_stricter_guard ? single_lease->admit(spec()) : Admission{.is_admitted = true};
-  const bool is_blocked = admission && !admission->is_admitted;
+  const bool is_blocked_by_restart = admission && !admission->is_admitted;
 
   // A restart or flush erases all locks, so another client may still believe that it holds this
   // key. If our enclosing lease was granted just afterward, that client cannot restore its lock.
@@ -175,10 +177,10 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
   // 2. This acquire waits until all earlier leases have expired (the restart guard). That is safe,
   //    so it keeps the enclosing lease. Otherwise another writer could take the key and then block
   //    on a database row or mutex that our enclosing function holds.
-  const bool blocks_earlier_holder = is_blocked && admission->is_restart_pause &&
+  const bool must_yield_to_reclaim = is_blocked_by_restart && admission->is_restart_pause &&
                                      admission->is_after_restart_or_flush &&
-                                     can_yield_lease(owner_, *held);
-  if (is_blocked && !blocks_earlier_holder) {
+                                     can_yield_lease(owner_, *owner_lease);
+  if (is_blocked_by_restart && !must_yield_to_reclaim) {
     set_blocked_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
@@ -186,15 +188,15 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(const std::shared_ptr<Key
   // The lease is lost, or it prevents an earlier holder from restoring its lock after a restart or
   // flush. If no application code has seen the lease, give it up so that this nested acquire can
   // lock the key from scratch.
-  if (!admission || is_blocked) {
-    if (held->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
+  if (!admission || is_blocked_by_restart) {
+    if (owner_lease->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
   }
 
   // Check that the lease is still held after preparing it, because it may have expired meanwhile,
   // or another thread of the owner may be ending it in give_up_if_unexposed().
-  if (!prepare_lease_for_reentry(spec(), held) || !held->is_held()) {
-    give_up_if_unexposed(*held);
+  if (!prepare_lease_for_reentry(spec(), owner_lease) || !owner_lease->is_held()) {
+    give_up_if_unexposed(*owner_lease);
     return Reentry::none;
   }
 
@@ -207,12 +209,13 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   // meanwhile. In that case, share that lease and release ours. If it cannot be shared, it has
   // ended, so ours replaces it in the next iteration.
   try {
-    for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
-      if (const Reentry reentry = share_lease(held); reentry != Reentry::entered) {
+    for (auto owner_lease = register_lease(lease); owner_lease != lease;
+         owner_lease = register_lease(lease)) {
+      if (const Reentry reentry = share_lease(owner_lease); reentry != Reentry::entered) {
         // Any result other than `none` means that the acquire must wait because of a restart or
         // flush. Our own lease was just granted without such a wait, so the restart is new, and it
         // has erased the other thread's lease.
-        if (reentry != Reentry::none) held->mark_lost();
+        if (reentry != Reentry::none) owner_lease->mark_lost();
         continue;
       }
       lease->remove_now();
@@ -232,8 +235,8 @@ std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLe
   return spec().is_reentrant() ? ReentryTable::instance().put(owner_, lease) : lease;
 }
 
-void KeyAcquire::proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost) {
-  result_ = {KeyHold::Kind::unprotected, std::move(lost)};
+void KeyAcquire::proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost_lease) {
+  result_ = {KeyHold::Kind::unprotected, std::move(lost_lease)};
   notify_outcome(EventKind::proceeded_unlocked, reason);
 }
 
@@ -250,7 +253,7 @@ void KeyAcquire::notify_contended() {
   if (std::exchange(is_contended_, true)) return;
   Event event;
   event.kind = EventKind::contended;
-  event.wait = wait_event_id(started_);
+  event.wait = wait_event_id(started_at_);
   routed_lock().notify(event);
 }
 
@@ -262,7 +265,7 @@ void KeyAcquire::warn_of_self_wait() {
   // deserve a warning.
   const bool both_are_readers =
       spec().capacity == unlimited && own_lease->spec().capacity == unlimited;
-  if (both_are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
+  if (both_are_readers && Clock::now() < started_at_ + std::chrono::seconds(1)) return;
   blocking_own_lease_ = own_lease;
   const char* const advice = self_wait_advice(*own_lease, spec());
   own_lease->self_wait.advice = advice;
@@ -275,8 +278,8 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   const auto own_lease = may_warn_of_nested_wait_ && !blocking_own_lease_
                              ? newest_own_lease_on_other_lock(spec())
                              : nullptr;
-  may_warn_of_nested_wait_ = own_lease && Clock::now() < started_ + warn_after;
-  if (may_warn_of_nested_wait_) due = std::min(due, started_ + warn_after);
+  may_warn_of_nested_wait_ = own_lease && Clock::now() < started_at_ + warn_after;
+  if (may_warn_of_nested_wait_) due = std::min(due, started_at_ + warn_after);
   if (may_warn_of_nested_wait_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
   routed_lock().warn(
@@ -310,7 +313,7 @@ void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp 
   const bool was_contended = std::exchange(is_contended_, false);
   if (!spec().cluster->options().observer) return;
 
-  Event event = make_outcome_event(kind, started_, was_contended);
+  Event event = make_outcome_event(kind, started_at_, was_contended);
   event.detail = detail;
   event.give_up = reason;
   if (kind == EventKind::acquired) event.token = result_.lease->fencing_token_for_events();

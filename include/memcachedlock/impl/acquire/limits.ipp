@@ -35,20 +35,21 @@ std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
 
 std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
   const auto guard_time_left_at =
-      [now = Clock::now()](const RoutedLock& routed) -> std::chrono::milliseconds {
-    RestartTracker& tracker = routed.server().restart_tracker();
+      [now = Clock::now()](const RoutedLock& routed_lock) -> std::chrono::milliseconds {
+    RestartTracker& tracker = routed_lock.server().restart_tracker();
     if (!tracker.has_seen_metadata()) return {};
     const Admission admission =
-        tracker.decide(routed->options.restart_guard, routed->options.timeout, now);
+        tracker.decide(routed_lock->options.restart_guard, routed_lock->options.timeout, now);
     if (admission.is_admitted || admission.is_restart_pause) return {};
     return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
   };
   if (!lock->is_majority()) return guard_time_left_at(lock);
-  std::chrono::milliseconds longest{0};
+  std::chrono::milliseconds longest_time_left{0};
   for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    longest = std::max(longest,
-                       guard_time_left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
-  return longest;
+    longest_time_left =
+        std::max(longest_time_left,
+                 guard_time_left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
+  return longest_time_left;
 }
 
 void raise_would_deadlock(const RoutedLock& lock) {

@@ -34,7 +34,7 @@ struct WaitContext {
   /// The thread_label() of the thread that started the acquire. Set only for event loops, whose
   /// steps run in other threads.
   std::string thread_label;
-  Clock::time_point restart_pause_credited_until = {};
+  Clock::time_point last_restart_pause_end = {};
   /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
   /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
   /// have expired during that wait.
@@ -52,10 +52,10 @@ struct WaitContext {
   /// thread to restore its own locks.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
     if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
-    const auto uncredited_from = std::max(Clock::now(), restart_pause_credited_until);
-    if (!deadline || end <= uncredited_from) return true;
-    deadline = std::max(*deadline, uncredited_from) + (end - uncredited_from);
-    restart_pause_credited_until = end;
+    const auto new_pause_start = std::max(Clock::now(), last_restart_pause_end);
+    if (!deadline || end <= new_pause_start) return true;
+    deadline = std::max(*deadline, new_pause_start) + (end - new_pause_start);
+    last_restart_pause_end = end;
     return true;
   }
   [[nodiscard]] bool has_deadline_passed() const { return deadline && Clock::now() >= *deadline; }

@@ -16,7 +16,7 @@ namespace {
 /// cannot be given up, so older leases must be kept too. Otherwise another client could take the
 /// key of an older lease and wait for the newer one, while the owner waits to get the older key
 /// back, which is a deadlock.
-Clock::time_point newest_exposed_lease_time(const OwnerId& owner) {
+Clock::time_point newest_exposed_acquire_time(const OwnerId& owner) {
   auto newest_time = Clock::time_point::min();
   // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.
   for (const auto& leases :
@@ -30,7 +30,7 @@ Clock::time_point newest_exposed_lease_time(const OwnerId& owner) {
   return newest_time;
 }
 
-bool was_lost_before_app_saw_it(const std::shared_ptr<KeyLease>& lease) {
+bool is_lost_and_unexposed(const std::shared_ptr<KeyLease>& lease) {
   return lease->renewal_policy().is_unexposed() && !lease->is_held();
 }
 
@@ -68,16 +68,16 @@ void give_up_if_unexposed(KeyLease& lease) {
 
 bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
   return lease.renewal_policy().is_unexposed() &&
-         lease.renewal_policy().since() > newest_exposed_lease_time(owner);
+         lease.renewal_policy().since() > newest_exposed_acquire_time(owner);
 }
 
 /// The leases are given up together. If the owner gave up key A but kept key B, another client
 /// could take A and wait for B while the owner waits to get A back, which is a deadlock.
 void yield_outer_leases(const OwnerId& owner) {
-  const Clock::time_point newest_exposed_lease_acquired_at = newest_exposed_lease_time(owner);
+  const Clock::time_point newest_exposed_acquired_at = newest_exposed_acquire_time(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
     const bool is_needed_for_lock_order =
-        lease->is_held() && lease->renewal_policy().since() <= newest_exposed_lease_acquired_at;
+        lease->is_held() && lease->renewal_policy().since() <= newest_exposed_acquired_at;
     if (is_needed_for_lock_order || !lease->renewal_policy().is_unexposed()) continue;
 
     lease->self_wait.advice =
@@ -88,7 +88,7 @@ void yield_outer_leases(const OwnerId& owner) {
 
 Clock::time_point maintain_outer_leases(const OwnerId& owner) {
   const Clock::time_point next_extension = extend_zlocks_of(owner);
-  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_before_app_saw_it))
+  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), is_lost_and_unexposed))
     yield_outer_leases(owner);
   return next_extension;
 }

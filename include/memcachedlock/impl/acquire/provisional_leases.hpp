@@ -22,9 +22,9 @@ namespace memcachedlock::detail {
                                              const std::shared_ptr<KeyLease>& lease);
 
 /// Extends the calling thread's short provisional leases to their full duration before the thread
-/// acquires the fail-closed locks `wanted`. Application code does not see the leases, so they
+/// acquires the fail-closed locks `wanted_locks`. Application code does not see the leases, so they
 /// remain provisional. Each extension is tried once, and background renewal takes over if it fails.
-void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait);
+void extend_provisional_leases(std::span<const SharedSpec> wanted_locks, const WaitContext& wait);
 
 /// Sorts `leases` by key and extends them to their full length. The caller must have called
 /// use_full_length() on their policies. A failed request is ignored, because the acquire can

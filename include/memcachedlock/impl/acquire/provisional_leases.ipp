@@ -65,11 +65,11 @@ bool prepare_lease_for_reentry(const LockSpec& nested_spec,
 /// Without this extension, a short lease on key A could expire while this thread stalls. Another
 /// client could then take A and wait for the fail-closed lock B, which this thread holds. If this
 /// thread then tried to reenter A, the two would deadlock even though both lock A before B.
-void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait) {
+void extend_provisional_leases(std::span<const SharedSpec> wanted_locks, const WaitContext& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
   std::erase_if(leases, [&](const auto& lease) {
     // Leases that are about to be reentered are extended by prepare_lease_for_reentry() instead.
-    return std::ranges::any_of(wanted,
+    return std::ranges::any_of(wanted_locks,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });
   for (const auto& lease : leases) lease->renewal_policy().use_full_length();

@@ -123,10 +123,10 @@ class ReentryTable {
 [[nodiscard]] LeaseLost enclosing_lease_lost_error(const RoutedLock& lock);
 
 /// Turns a lease that was kept reserved for the owner back into a held lease. Returns null if the
-/// reservation has ended, or if its lock mode does not allow reentry as `wanted`. If another thread
-/// of the owner has acquired the lock meanwhile, returns that thread's lease instead.
-std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
-                                             const std::shared_ptr<KeyLease>& reserved);
+/// reservation has ended, or if its lock mode does not allow reentry as `wanted_spec`. If another
+/// thread of the owner has acquired the lock meanwhile, returns that thread's lease instead.
+std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted_spec, const OwnerId& owner,
+                                             const std::shared_ptr<KeyLease>& reserved_lease);
 /// Keeps the key reserved for the owner for `time`, after the owner has released its last hold with
 /// ReleaseMode::to_reserve. Releases the key if the reservation fails.
 void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,

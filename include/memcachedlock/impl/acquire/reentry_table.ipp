@@ -24,9 +24,10 @@ class DisplacedReservation {
   }
   DisplacedReservation(const DisplacedReservation&) = delete;
   DisplacedReservation& operator=(const DisplacedReservation&) = delete;
-  void replace(std::shared_ptr<KeyLease>& entry, const std::shared_ptr<KeyLease>& next) {
-    if (entry && entry != next && entry->reentry.hold_count == 0) lease_ = entry;
-    entry = next;
+  void replace(std::shared_ptr<KeyLease>& table_slot, const std::shared_ptr<KeyLease>& new_lease) {
+    if (table_slot && table_slot != new_lease && table_slot->reentry.hold_count == 0)
+      lease_ = table_slot;
+    table_slot = new_lease;
   }
   void add(const std::shared_ptr<KeyLease>& lease) { lease_ = lease; }
 
@@ -42,20 +43,21 @@ SingleLease& as_single_lease(KeyLease& lease) {
 
 /// Throws WouldDeadlock or SlotsDiffer, for an owner that tries to reenter a lock in an
 /// incompatible mode (for example, exclusive inside shared).
-[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_lock, const LockSpec& wanted) {
-  const LockSpec& held = *held_lock;
-  const std::string& key = wanted.key.text();
+[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_lock,
+                                             const LockSpec& wanted_spec) {
+  const LockSpec& held_spec = *held_lock;
+  const std::string& key = wanted_spec.key.text();
   const std::string& server = held_lock.server().name();
-  if (wanted.capacity == exclusive) {
+  if (wanted_spec.capacity == exclusive) {
     throw WouldDeadlock(fmt::format("\"{}\" is already held {} by the same owner, so an exclusive "
                                     "acquire would wait for itself; release it first",
-                                    key, mode_text(held.capacity)),
+                                    key, mode_text(held_spec.capacity)),
                         key, server);
   }
   throw SlotsDiffer(
       fmt::format("\"{}\" is already held {} by the same owner, so it cannot be acquired {}", key,
-                  mode_text(held.capacity), mode_text(wanted.capacity)),
-      slots_of(wanted.capacity), slots_of(held.capacity), key, server);
+                  mode_text(held_spec.capacity), mode_text(wanted_spec.capacity)),
+      slots_of(wanted_spec.capacity), slots_of(held_spec.capacity), key, server);
 }
 
 }  // namespace
@@ -97,7 +99,7 @@ ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerI
 void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const OwnerAndLockView table_key(lease->spec(), owner);
   Shard& table_shard = shard(table_key);
-  DisplacedReservation displaced;
+  DisplacedReservation displaced_reservation;
   const MutexLock lock(table_shard.mutex);
   lease->reentry.is_resuming = false;
   assert(lease->reentry.hold_count > 0);
@@ -107,7 +109,7 @@ void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyL
   if (lease->state() != KeyLease::State::reserved) {
     if (is_in_table) table_shard.leases.erase(found);
   } else if (!is_in_table) {
-    displaced.add(lease);
+    displaced_reservation.add(lease);
   }
 }
 
@@ -145,7 +147,7 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
                                             const std::shared_ptr<KeyLease>& lease) {
   const OwnerAndLockView table_key(lease->spec(), owner);
   Shard& table_shard = shard(table_key);
-  DisplacedReservation displaced;
+  DisplacedReservation displaced_reservation;
   const MutexLock lock(table_shard.mutex);
   auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end()) {
@@ -153,18 +155,18 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
                             std::string(table_key.owner)};
     found = table_shard.leases.emplace(std::move(stored_key), nullptr).first;
   }
-  std::shared_ptr<KeyLease>& entry = found->second;
+  std::shared_ptr<KeyLease>& table_slot = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
     // The lease is a resumed reservation, for which enter() has already incremented the hold count.
     // Do not reset the count, because other threads of the owner may have reentered the lease
     // since.
-    if (entry == lease) return entry;
+    if (table_slot == lease) return table_slot;
     --lease->reentry.hold_count;
   }
-  if (entry == nullptr || entry->reentry.hold_count == 0 || !entry->is_held())
-    displaced.replace(entry, lease);
-  ++entry->reentry.hold_count;
-  return entry;
+  if (table_slot == nullptr || table_slot->reentry.hold_count == 0 || !table_slot->is_held())
+    displaced_reservation.replace(table_slot, lease);
+  ++table_slot->reentry.hold_count;
+  return table_slot;
 }
 
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
@@ -196,38 +198,38 @@ void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) 
   const OwnerAndLockView table_key(spec, owner);
   Shard& table_shard = shard(table_key);
   const auto breaker_scope = spec.breaker_scope();
-  DisplacedReservation displaced;
+  DisplacedReservation displaced_reservation;
   const MutexLock lock(table_shard.mutex);
   const auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end() || found->second->reentry.hold_count > 0) return;
-  displaced.add(found->second);
+  displaced_reservation.add(found->second);
   table_shard.leases.erase(found);
 }
 
-std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
-                                             const std::shared_ptr<KeyLease>& reserved) {
+std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted_spec, const OwnerId& owner,
+                                             const std::shared_ptr<KeyLease>& reserved_lease) {
   ReentryTable& table = ReentryTable::instance();
   bool is_resumed = false;
   std::shared_ptr<KeyLease> registered_lease;
   try {
-    if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
-    if (reserved->spec().allows_reentry_as(wanted)) {
-      is_resumed = as_single_lease(*reserved).resume(wanted.options.timeout);
+    if (wanted_spec.options.renew) prepare_renewal(reserved_lease->routed_lock());
+    if (reserved_lease->spec().allows_reentry_as(wanted_spec)) {
+      is_resumed = as_single_lease(*reserved_lease).resume(wanted_spec.options.timeout);
     } else {
-      reserved->remove_now();
+      reserved_lease->remove_now();
     }
-    if (is_resumed) registered_lease = table.put(owner, reserved);
+    if (is_resumed) registered_lease = table.put(owner, reserved_lease);
   } catch (...) {
-    table.abort_resume(owner, reserved);
-    if (is_resumed) reserved->remove_async();
+    table.abort_resume(owner, reserved_lease);
+    if (is_resumed) reserved_lease->remove_async();
     throw;
   }
   if (!is_resumed) {
-    table.abort_resume(owner, reserved);
+    table.abort_resume(owner, reserved_lease);
     return nullptr;
   }
   // Another thread of the owner may have acquired the lock meanwhile.
-  if (registered_lease != reserved) reserved->remove_now();
+  if (registered_lease != reserved_lease) reserved_lease->remove_now();
   return registered_lease;
 }
 

@@ -16,16 +16,17 @@ namespace memcachedlock::detail {
 /// Remembers that the calling thread has acquired the lease.
 void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
-/// Returns a lease of the calling thread that may block it from acquiring `wanted`, or null. A read
-/// lock can block a second read lock, because a writer may have queued between the two. A semaphore
-/// slot is not considered to block another slot, because one thread often acquires slots on behalf
-/// of other threads.
-[[nodiscard]] std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept;
+/// Returns a lease of the calling thread that may block it from acquiring `wanted_lock`, or null. A
+/// read lock can block a second read lock, because a writer may have queued between the two. A
+/// semaphore slot is not considered to block another slot, because one thread often acquires slots
+/// on behalf of other threads.
+[[nodiscard]] std::shared_ptr<KeyLease> find_blocking_own_lease(
+    const LockSpec& wanted_lock) noexcept;
 
 /// Returns the calling thread's most recently acquired lease that is still held and belongs to a
-/// lock other than `wanted`, or null.
+/// lock other than `wanted_lock`, or null.
 [[nodiscard]] std::shared_ptr<KeyLease> newest_own_lease_on_other_lock(
-    const LockSpec& wanted) noexcept;
+    const LockSpec& wanted_lock) noexcept;
 
 /// Returns the leases that the calling thread has acquired, and that are still held.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread();
@@ -38,12 +39,12 @@ void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_provisional_leases();
 
 /// Prepares a helpful error message in case one of the thread's other leases expires while the
-/// thread waits for `wanted`. If the wait has lasted for at least half the duration of a lease that
-/// is not renewed automatically, it is recorded on that lease as the likely cause of the loss.
-void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) noexcept;
+/// thread waits for `wanted_lock`. If the wait has lasted for at least half the duration of a lease
+/// that is not renewed automatically, it is recorded on that lease as the likely cause of the loss.
+void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.
 [[nodiscard]] const char* self_wait_advice(const KeyLease& own_lease,
-                                           const LockSpec& wanted) noexcept;
+                                           const LockSpec& wanted_lock) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -13,15 +13,15 @@ namespace {
 // be thousands.
 thread_local bool may_have_provisional_lease = false;
 
-/// Calls `visit` for each of the calling thread's leases on locks other than `wanted`, in
+/// Calls `visit` for each of the calling thread's leases on locks other than `wanted_lock`, in
 /// acquisition order.
 template <class F>
-void for_each_other_own_lease(const LockSpec& wanted, const F& visit) {
+void for_each_other_own_lease(const LockSpec& wanted_lock, const F& visit) {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   for (const auto& item : *leases) {
     const auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (lease && !lease->spec().is_same_lock(wanted)) visit(lease);
+    if (lease && !lease->spec().is_same_lock(wanted_lock)) visit(lease);
   }
 }
 
@@ -42,37 +42,37 @@ void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept try 
   // Dropping the lease from the list is safe, because mutual exclusion does not depend on the list.
 }
 
-std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept {
+std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted_lock) noexcept {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return nullptr;
   for (const auto& item : *leases) {
-    if (item.hash != wanted.lock_hash()) continue;
+    if (item.hash != wanted_lock.lock_hash()) continue;
     auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (!lease || !lease->self_wait.is_holder_thread_known || !lease->spec().is_same_lock(wanted) ||
-        !lease->is_held())
+    if (!lease || !lease->self_wait.is_holder_thread_known ||
+        !lease->spec().is_same_lock(wanted_lock) || !lease->is_held())
       continue;
-    if (lease->spec().capacity == exclusive || wanted.options.slots == 1) return lease;
+    if (lease->spec().capacity == exclusive || wanted_lock.options.slots == 1) return lease;
   }
   return nullptr;
 }
 
-std::shared_ptr<KeyLease> newest_own_lease_on_other_lock(const LockSpec& wanted) noexcept {
-  std::shared_ptr<KeyLease> latest_lease;
-  for_each_other_own_lease(wanted, [&](const auto& lease) {
-    if (lease->is_held()) latest_lease = lease;
+std::shared_ptr<KeyLease> newest_own_lease_on_other_lock(const LockSpec& wanted_lock) noexcept {
+  std::shared_ptr<KeyLease> newest_lease;
+  for_each_other_own_lease(wanted_lock, [&](const auto& lease) {
+    if (lease->is_held()) newest_lease = lease;
   });
-  return latest_lease;
+  return newest_lease;
 }
 
 std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return {};
-  std::vector<std::shared_ptr<KeyLease>> held;
+  std::vector<std::shared_ptr<KeyLease>> held_leases;
   for (const auto& item : *leases) {
     auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (lease && lease->is_held()) held.push_back(std::move(lease));
+    if (lease && lease->is_held()) held_leases.push_back(std::move(lease));
   }
-  return held;
+  return held_leases;
 }
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
@@ -91,8 +91,8 @@ std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
   return leases;
 }
 
-void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) noexcept {
-  for_each_other_own_lease(wanted, [&](const auto& lease) {
+void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration waited) noexcept {
+  for_each_other_own_lease(wanted_lock, [&](const auto& lease) {
     if (lease->renewal_policy().has_auto_renewal() || waited < lease->renewal_policy().length() / 2)
       return;
     lease->self_wait.advice =
@@ -101,8 +101,8 @@ void record_wait_as_loss_cause(const LockSpec& wanted, Clock::duration waited) n
   });
 }
 
-const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted) noexcept {
-  if (own_lease.spec().allows_reentry_as(wanted)) {
+const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted_lock) noexcept {
+  if (own_lease.spec().allows_reentry_as(wanted_lock)) {
     return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
            "calls, unless they are separate fibers, coroutines or tasks, which would then hold the "
            "lock concurrently";

@@ -108,7 +108,7 @@ class SingleAcquire final : public KeyAcquire {
   QueueEntryPolicy queue_entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
   Backoff backoff_;
   // Whether the current attempt must continue in the thread pool of another server.
-  bool is_redirected_ = false;
+  bool is_switching_server_ = false;
   // Whether a request has been sent. If so, an asynchronous acquire sends no further request after
   // its deadline.
   bool has_sent_request_ = false;

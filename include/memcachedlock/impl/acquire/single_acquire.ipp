@@ -102,7 +102,7 @@ std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
 }
 
 SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
-  if (is_redirected_) return Sleep::none;
+  if (is_switching_server_) return Sleep::none;
   return waiter_ ? Sleep::in_local_queue : Sleep::until_poll;
 }
 
@@ -132,8 +132,9 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
   // Outside the local queue, the acquire has to track its own poll time, so go back to sleep if
   // this step came early.
-  const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
-  if (is_early && !wait().has_deadline_passed()) return wait().next_check(poll_at_);
+  const bool is_before_poll_time =
+      sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
+  if (is_before_poll_time && !wait().has_deadline_passed()) return wait().next_check(poll_at_);
 
   const NextAction action = prepare_attempt() ? attempt(nullptr) : NextAction::wait;
   if (action == NextAction::done) return std::nullopt;
@@ -150,10 +151,10 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 }
 
 bool SingleAcquire::prepare_attempt() {
-  if (is_redirected_) {
+  if (is_switching_server_) {
     // The previous step was redirected to another server, and this step continues the same attempt
     // in that server's thread pool.
-    is_redirected_ = false;
+    is_switching_server_ = false;
     return true;
   }
   if (is_too_late_for_async_attempt()) return false;
@@ -224,9 +225,10 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
   if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&result))
     return wait_for_restart_guard(*blocked_by_guard);
   if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&result)) {
-    const bool ends_before_deadline =
+    const bool delay_ends_before_deadline =
         delay->until < wait().deadline.value_or(Clock::time_point::max());
-    return ends_before_deadline ? pause_for(delay->until - Clock::now()) : NextAction::retry_now;
+    return delay_ends_before_deadline ? pause_for(delay->until - Clock::now())
+                                      : NextAction::retry_now;
   }
 
   // JointAcquire::Busy and JointAcquire::RetryNow occur only during a server list change.
@@ -235,7 +237,7 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
     return pause_for(busy->pause);
   }
   assert(std::holds_alternative<JointAcquire::RetryNow>(result));
-  is_redirected_ = true;
+  is_switching_server_ = true;
   return NextAction::wait;
 }
 
@@ -247,8 +249,8 @@ bool SingleAcquire::uses_local_queue() const {
 }
 
 bool SingleAcquire::join_local_queue_if_contended() {
-  const bool may_join = !waiter_ && uses_local_queue() && !outage_;
-  if (!may_join || !should_join_local_queue(spec(), wait())) return false;
+  const bool may_join_local_queue = !waiter_ && uses_local_queue() && !outage_;
+  if (!may_join_local_queue || !should_join_local_queue(spec(), wait())) return false;
 
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   if (waiter_->may_poll()) return false;
@@ -261,9 +263,9 @@ bool SingleAcquire::join_local_queue_if_contended() {
 /// queue must therefore reach its front before it may queue in memcached.
 Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
   const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
-  const bool may_queue = wait().mode != WaitMode::no_wait && may_own_queue_entry;
-  return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
-                             : Contender::do_not_queue,
+  const bool may_queue_in_memcached = wait().mode != WaitMode::no_wait && may_own_queue_entry;
+  return {.until = may_queue_in_memcached ? wait().deadline.value_or(Clock::time_point::max())
+                                          : Contender::do_not_queue,
           .in_local_queue = uses_local_queue()};
 }
 
@@ -332,9 +334,9 @@ bool SingleAcquire::is_too_late_for_async_attempt() const {
     return false;
 
   const bool is_try_lock = *deadline <= started();
-  const auto last_request_time = *deadline + spec().cluster->options().operation_timeout;
-  const bool is_overdue = !is_try_lock && Clock::now() >= last_request_time;
-  return is_overdue || has_sent_request_;
+  const auto request_cutoff = *deadline + spec().cluster->options().operation_timeout;
+  const bool is_past_request_cutoff = !is_try_lock && Clock::now() >= request_cutoff;
+  return is_past_request_cutoff || has_sent_request_;
 }
 
 // Errors
@@ -378,8 +380,8 @@ SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
 
   queue_entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
                                                    : QueueEntryPolicy::pass_to_next_thread;
-  if (const auto unused_entry = leave_local_queue())
-    schedule_removal(unused_entry->lock, unused_entry->acquisition_id, WasStored::yes);
+  if (const auto queue_entry = leave_local_queue())
+    schedule_removal(queue_entry->lock, queue_entry->acquisition_id, WasStored::yes);
 
   const milliseconds pause = retry_backoff + random_time_below(2 * retry_backoff);
   poll_at_ = Clock::now() + pause;
@@ -424,17 +426,18 @@ void SingleAcquire::abandon() noexcept {
 void SingleAcquire::reset_after_fork() noexcept {
   joint_acquire_.forget();
   waiter_.reset();
-  is_redirected_ = false;
+  is_switching_server_ = false;
 }
 
 std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  const bool passes_queue_entry_on = queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
-  auto entries_to_remove =
-      waiter_->dequeue(passes_queue_entry_on ? joint_acquire_.detach_queue_entry() : std::nullopt,
-                       result().is_locked() ? Outcome::acquired : Outcome::gave_up);
+  const bool next_thread_inherits_entry =
+      queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+  auto entries_to_remove = waiter_->dequeue(
+      next_thread_inherits_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
+      result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
   if (entries_to_remove.unused_entry)

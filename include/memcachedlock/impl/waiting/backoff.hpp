@@ -37,7 +37,7 @@ struct Contention {
 ///   notifications, LockOptions::interval also caps the first waiter's pauses.
 class Backoff {
  public:
-  explicit Backoff(const LockOptions& options) : max_interval_(options.interval) {}
+  explicit Backoff(const LockOptions& options) : max_poll_interval_(options.interval) {}
   /// Returns how long to pause after a poll that observed `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
 
@@ -54,7 +54,7 @@ class Backoff {
   Clock::duration pause_while_queued(const Contention& contention, Time now);
   Clock::duration pause_while_not_queued(const Contention& contention);
 
-  const Clock::duration max_interval_;
+  const Clock::duration max_poll_interval_;
   std::string last_holder_;
   Clock::duration current_pause_{0};
 

@@ -28,7 +28,7 @@ Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
   last_queue_position_.reset();
   if (contention.local)
-    return max_interval_;  // A holder in this process wakes the waiter on release.
+    return max_poll_interval_;  // A holder in this process wakes the waiter on release.
   return pause_while_not_queued(contention);
 }
 
@@ -44,12 +44,13 @@ Clock::duration Backoff::pause_with_notifications(const Contention& contention) 
       std::max<Clock::duration>(contention.hold.typical, min_assumed_hold_time) +
       2 * contention.round_trip;
   const Clock::duration max_pause = position == 0 ? max_pause_of_first_waiter : max_pause_in_queue;
-  const bool is_unchanged = contention.holder == last_holder_ && last_queue_position_ == position;
+  const bool is_queue_unchanged =
+      contention.holder == last_holder_ && last_queue_position_ == position;
   last_holder_ = contention.holder;
   last_queue_position_ = position;
-  current_pause_ =
-      is_unchanged ? 2 * current_pause_
-                   : expected_wait_multiplier * static_cast<int>(position + 1) * time_per_holder;
+  current_pause_ = is_queue_unchanged ? 2 * current_pause_
+                                      : expected_wait_multiplier * static_cast<int>(position + 1) *
+                                            time_per_holder;
   current_pause_ = std::clamp<Clock::duration>(current_pause_, min_pause, max_pause);
   return current_pause_;
 }
@@ -59,21 +60,26 @@ Clock::duration Backoff::pause_with_notifications(const Contention& contention) 
 Clock::duration Backoff::pause_while_queued(const Contention& contention, Time now) {
   assert(contention.queue_position);
   last_holder_ = contention.holder;
-  const Clock::duration hold = std::max(contention.hold.typical, min_assumed_hold_time);
+  const Clock::duration typical_hold_time =
+      std::max(contention.hold.typical, min_assumed_hold_time);
   const auto position = static_cast<std::int64_t>(*contention.queue_position);
   const Clock::duration max_pause =
-      position == 0 ? std::min<Clock::duration>(max_interval_, max_pause_of_first_waiter)
+      position == 0 ? std::min<Clock::duration>(max_poll_interval_, max_pause_of_first_waiter)
                     : max_pause_in_queue;
-  return std::min(std::max({position * hold / 2, hold / 8, (now - holder_first_seen_at_) / 8}),
+  return std::min(std::max({position * typical_hold_time / 2, typical_hold_time / 8,
+                            (now - holder_first_seen_at_) / 8}),
                   max_pause);
 }
 
 /// A waiter that is not in the queue in memcached (for example, because the queue is full) uses
 /// exponential backoff. Jitter keeps such waiters from all polling at once.
 Clock::duration Backoff::pause_while_not_queued(const Contention& contention) {
-  const Clock::duration hold = std::max(contention.hold.typical, min_assumed_hold_time);
-  const Clock::duration max_pause = std::min<Clock::duration>(max_interval_, max_pause_in_queue);
-  current_pause_ = std::min(current_pause_.count() == 0 ? hold : current_pause_ * 3 / 2, max_pause);
+  const Clock::duration typical_hold_time =
+      std::max(contention.hold.typical, min_assumed_hold_time);
+  const Clock::duration max_pause =
+      std::min<Clock::duration>(max_poll_interval_, max_pause_in_queue);
+  current_pause_ =
+      std::min(current_pause_.count() == 0 ? typical_hold_time : current_pause_ * 3 / 2, max_pause);
   return std::min(current_pause_ / 2 + random_time_below(current_pause_), max_pause);
 }
 

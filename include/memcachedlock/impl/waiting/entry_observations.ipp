@@ -78,40 +78,40 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   // them instead of mistaking them for dead.
   if (tracks_waiters &&
       now - observation.observed_at > grant_confirmation_timeout(*unconfirmed_holder) / 2)
-    std::erase_if(observation.entries,
-                  [](const EntryObservation& seen_before) { return !seen_before.is_holder; });
+    std::erase_if(observation.entries, [](const EntryObservation& old_observation) {
+      return !old_observation.is_holder;
+    });
 
   // An active waiter polls more often than this, so a longer gap means that contention had ended.
-  constexpr std::chrono::seconds idle_time_that_ends_contention{2};
-  if (now - observation.observed_at >= idle_time_that_ends_contention)
-    observation.contended_since = now;
+  constexpr std::chrono::seconds max_gap_between_polls{2};
+  if (now - observation.observed_at >= max_gap_between_polls) observation.contended_since = now;
 
   const bool has_same_holder = !observation.entries.empty() &&
                                holders.front().has_id(observation.entries.front().acquisition_id);
   if (!has_same_holder) observation.holder_since = now;
 
-  auto first_unmatched = observation.entries.begin();
+  auto search_start = observation.entries.begin();
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
     const Entry& entry = record.entries[index];
     const bool is_holder = index < holders.size();
-    const auto previous = std::find_if(first_unmatched, observation.entries.end(),
-                                       [&](const EntryObservation& seen_before) {
-                                         return entry.has_id(seen_before.acquisition_id);
-                                       });
-    if (previous != observation.entries.end()) {
-      if (previous->count == entry.count && previous->is_holder == is_holder)
-        since[index] = previous->since;
-      first_unmatched = previous + 1;
+    const auto old_entry = std::find_if(search_start, observation.entries.end(),
+                                        [&](const EntryObservation& old_observation) {
+                                          return entry.has_id(old_observation.acquisition_id);
+                                        });
+    if (old_entry != observation.entries.end()) {
+      if (old_entry->count == entry.count && old_entry->is_holder == is_holder)
+        since[index] = old_entry->since;
+      search_start = old_entry + 1;
     }
   }
   observation.entries.resize(tracked_entry_count);
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
-    EntryObservation& seen = observation.entries[index];
+    EntryObservation& entry_observation = observation.entries[index];
     // Assigning in place reuses the string's buffer.
-    seen.acquisition_id = record.entries[index].acquisition_id;
-    seen.count = record.entries[index].count;
-    seen.is_holder = index < holders.size();
-    seen.since = since[index];
+    entry_observation.acquisition_id = record.entries[index].acquisition_id;
+    entry_observation.count = record.entries[index].count;
+    entry_observation.is_holder = index < holders.size();
+    entry_observation.since = since[index];
   }
   observation.holder = holders.front().label();
   observation.observed_at = now;

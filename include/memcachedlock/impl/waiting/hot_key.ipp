@@ -34,7 +34,7 @@ struct HotKeyBatcher {
   std::size_t entry_count = 0;
 };
 
-void send_hot_key_writes(Server& server, HotKeyBatcher& hot_key,
+void send_hot_key_writes(Server& server, HotKeyBatcher& batcher,
                          std::span<HotKeyWrite* const> batched_writes) {
   std::vector<Server::Write> writes;
   writes.reserve(batched_writes.size());
@@ -42,16 +42,16 @@ void send_hot_key_writes(Server& server, HotKeyBatcher& hot_key,
     // The lock may have reached its maximum number of holders and waiters since this write was
     // prepared. A write that would add another one is then replaced by a read.
     const bool adds_entry = batched_write->write.is_read_on_retry;
-    const bool should_read_instead = adds_entry && hot_key.entry_count++ >= max_record_entries;
-    writes.push_back(should_read_instead ? Server::Write{.key = batched_write->write.key}
-                                         : batched_write->write);
+    const bool would_overfill_record = adds_entry && batcher.entry_count++ >= max_record_entries;
+    writes.push_back(would_overfill_record ? Server::Write{.key = batched_write->write.key}
+                                           : batched_write->write);
   }
   std::vector<Snapshot> found = server.write_and_read_all(writes);
-  hot_key.last_response_at = Clock::now();
+  batcher.last_response_at = Clock::now();
   parse_hot_key_logs(writes, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
-  hot_key.entry_count = is_parsed ? item->parsed->record->entries.size() : 0;
+  batcher.entry_count = is_parsed ? item->parsed->record->entries.size() : 0;
   if (should_compact(item) && compact_log(server, *writes.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
     // All threads in this batch share the parsed record. Update its count of log operations to
@@ -72,18 +72,19 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
   if (write.log_ops.empty() || !expects_many_holders || !Server::is_foreground_thread())
     return server.write_and_read(write);
   const NoCancellation no_cancellation;
-  const EventBuffer buffer;  // Defer observer calls, because an observer may write to the same key.
-  const auto hot_key =
+  const EventBuffer
+      event_buffer;  // Defer observer calls, because an observer may write to the same key.
+  const auto batcher =
       shared_by_name<HotKeyBatcher>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
   std::optional<FailFastScope> fail_fast_scope;
   if (!FailFastScope::is_active()) fail_fast_scope.emplace(Clock::now());
   const auto send = [&](std::span<HotKeyWrite* const> batched_writes) {
-    send_hot_key_writes(server, *hot_key, batched_writes);
+    send_hot_key_writes(server, *batcher, batched_writes);
   };
   HotKeyWrite own_write{write};
   const WaitLimit limit{Clock::now(), server.options().operation_timeout,
-                        &hot_key->last_response_at};
-  if (hot_key->writers.run(own_write, OptimizeFor::latency, limit, send))
+                        &batcher->last_response_at};
+  if (batcher->writers.run(own_write, OptimizeFor::latency, limit, send))
     return std::move(own_write.found);
   return server.write_and_read(write);
 }
@@ -113,7 +114,7 @@ bool compact_log(Server& server, const Key& key, const Item& item, milliseconds 
   const auto deadline = Clock::now() + std::min(limit, server.options().operation_timeout);
   std::optional<Record> record = item.parsed->record;
   Cas cas = item.cas;
-  for (int tries = 0; tries < max_attempts && Clock::now() < deadline; ++tries) {
+  for (int attempt = 0; attempt < max_attempts && Clock::now() < deadline; ++attempt) {
     const Server::Write rewrite{.key = &key,
                                 .command = Server::Command::cas,
                                 .record = &*record,

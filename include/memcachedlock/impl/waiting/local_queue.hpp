@@ -131,7 +131,7 @@ class LocalQueue::Waiter {
   const std::shared_ptr<Node> node_;
   // Guarded by the queue's mutex.
   std::list<std::shared_ptr<Node>>::iterator position_;
-  unsigned seen_wake_count_ = 0;
+  unsigned wake_count_at_last_poll_ = 0;
   bool is_at_front_ = true;
   bool is_dequeued_ = false;
 };

@@ -143,7 +143,7 @@ LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
   queue_ = queue;
   const MutexLock queue_lock(queue_->mutex_);
   position_ = queue_->waiters_.insert(queue_->waiters_.end(), node_);
-  seen_wake_count_ = queue_->wake_count_;
+  wake_count_at_last_poll_ = queue_->wake_count_;
   queues.waiter_count.fetch_add(1);
 }
 
@@ -212,8 +212,10 @@ void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
   const OwnerId& owner = node_->lock_request.owner;
   const Capacity capacity = node_->lock_request.lock->capacity;
   if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();
-  const bool may_share = capacity != exclusive && next.lock_request.lock->capacity == capacity;
-  if (may_share || (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
+  const bool next_can_share_lock =
+      capacity != exclusive && next.lock_request.lock->capacity == capacity;
+  if (next_can_share_lock ||
+      (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
     queue_->first_waiter_poll_at_ = Clock::now();
     next.notify();
   } else if (is_short_lease(node_->lock_request.lock->first_lease.length)) {
@@ -234,7 +236,7 @@ bool LocalQueue::Waiter::may_poll() {
   if (!may_poll_as_leading_reader &&
       (!is_at_front_ || Clock::now() < queue_->first_waiter_poll_at_))
     return false;
-  seen_wake_count_ = queue_->wake_count_;
+  wake_count_at_last_poll_ = queue_->wake_count_;
   return true;
 }
 
@@ -249,8 +251,9 @@ void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   if (!is_first() || !is_at_front_) return;
   // If wake() was called while the request was in flight, the lock may already be free, so skip the
   // pause.
-  const bool woken = queue_->wake_count_ != seen_wake_count_;
-  queue_->first_waiter_poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
+  const bool was_woken_during_poll = queue_->wake_count_ != wake_count_at_last_poll_;
+  queue_->first_waiter_poll_at_ =
+      Clock::now() + (was_woken_during_poll ? Clock::duration(0) : pause);
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep& sleep) const {
@@ -282,10 +285,10 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     // One sleeping waiter, the timekeeper, checks the clock once per second for all. Take over that
     // role if nobody has it, or if the current timekeeper is at the front of the queue and so is
     // about to leave.
-    const bool should_check_clock =
+    const bool takes_over_clock_checks =
         queue_->clock_checking_waiter_ == nullptr ||
         queue_->clock_checking_waiter_ == queue_->waiters_.front().get();
-    if (should_check_clock) queue_->clock_checking_waiter_ = node_.get();
+    if (takes_over_clock_checks) queue_->clock_checking_waiter_ = node_.get();
   }
   const auto until = next_wake_time(sleep);
   if (!until) handoff = end_sleep();

@@ -52,10 +52,11 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
   Registration registration{.shard = &shard, .generation = process_generation()};
   // Warn of a long queue only for ZLocks without `max_pending`. Other lock types may protect
   // long-running jobs, for which a long queue is normal.
-  const bool may_warn = max_pending == 0 && spec->type == LockType::zlock;
+  const bool warns_of_long_queue = max_pending == 0 && spec->type == LockType::zlock;
   // Readers and semaphore holders run concurrently, so many pending calls do not by themselves mean
   // that any are waiting.
-  const bool may_have_waiters = may_warn && (spec->capacity == exclusive || LocalQueue::has(*spec));
+  const bool may_have_waiters =
+      warns_of_long_queue && (spec->capacity == exclusive || LocalQueue::has(*spec));
   bool should_warn = false;
   {
     const MutexLock lock(shard.mutex);
@@ -88,7 +89,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     ++registration.place->second.call_count;
 
     // Only arriving calls trigger the warning, so a burst that simply drains causes none.
-    should_warn = may_warn && queue.is_long_queue_warning_due(may_have_waiters);
+    should_warn = warns_of_long_queue && queue.is_long_queue_warning_due(may_have_waiters);
   }
 
   if (should_warn) warn_of_long_queue(RoutedLock(spec), long_queue_warning_delay);
@@ -99,7 +100,7 @@ PendingCall::PendingCall(PendingCall&& other) noexcept
     : registration_(std::exchange(other.registration_, {})) {}
 
 PendingCall& PendingCall::operator=(PendingCall&& other) noexcept {
-  const PendingCall previous_call(
+  const PendingCall replaced_call(
       std::exchange(registration_, std::exchange(other.registration_, {})));
   return *this;
 }
@@ -171,12 +172,13 @@ std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::dura
   const MutexLock lock(call_.registration_.shard->mutex);
   Queue& queue = call_.registration_.queue->second;
   const auto now = Clock::now();
-  const bool is_taken = queue.turn_holder != nullptr && now < queue.turn_ends_at;
+  const bool is_turn_in_progress = queue.turn_holder != nullptr && now < queue.turn_ends_at;
   // If this call is already the one that may run, a retry of the call proceeds without waiting
   // again.
-  if (is_taken && queue.turn_holder == &call_.registration_.place->second) return std::nullopt;
+  if (is_turn_in_progress && queue.turn_holder == &call_.registration_.place->second)
+    return std::nullopt;
   if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();
-  if (is_taken) return queue.turn_ends_at;
+  if (is_turn_in_progress) return queue.turn_ends_at;
 
   queue.turn_holder = &call_.registration_.place->second;
   queue.turn_ends_at = now + length;

@@ -41,7 +41,7 @@ class StartTicket {
   StartTicket& operator=(const StartTicket&) = delete;
 
   [[nodiscard]] bool may_start() const noexcept {
-    return !wake_ || blocking_key_count_.load() == 0;
+    return !wake_ || awaited_admission_count_.load() == 0;
   }
 
  private:
@@ -63,8 +63,8 @@ class StartTicket {
   const std::optional<Clock::time_point> deadline_;
   const Capacity capacity_;
   SmallArray<KeyPosition> key_positions_;
-  std::size_t joined_key_count_ = 0;
-  std::atomic<std::size_t> blocking_key_count_{0};
+  std::size_t joined_queue_count_ = 0;
+  std::atomic<std::size_t> awaited_admission_count_{0};
 };
 
 }  // namespace memcachedlock::detail

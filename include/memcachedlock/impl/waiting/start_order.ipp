@@ -13,33 +13,33 @@ namespace memcachedlock::detail {
 /// Decides which operations on one key may start, and queues the others in FIFO order.
 struct StartTicket::KeyQueue {
   [[nodiscard]] bool has_room_for(const StartTicket& ticket) const {
-    return started_count == 0 || (ticket.capacity_ == capacity && started_count < capacity);
+    return admitted_count == 0 || (ticket.capacity_ == capacity && admitted_count < capacity);
   }
   void admit(const StartTicket& ticket) {
-    const bool capacities_differ = started_count > 0 && capacity != ticket.capacity_;
+    const bool capacities_differ = admitted_count > 0 && capacity != ticket.capacity_;
     capacity = capacities_differ ? exclusive : ticket.capacity_;
-    ++started_count;
+    ++admitted_count;
   }
-  void admit_waiting_tickets(bool follows_try_lock) noexcept {
-    for (; !waiting.empty(); waiting.pop_front()) {
-      StartTicket& next = *waiting.front()->ticket;
-      follows_try_lock = follows_try_lock && next.has_deadline_passed();
-      if (!follows_try_lock && !has_room_for(next)) return;
-      waiting.front()->queue_position.reset();
+  void admit_waiting_tickets(bool is_try_lock_batch) noexcept {
+    for (; !waiting_tickets.empty(); waiting_tickets.pop_front()) {
+      StartTicket& next = *waiting_tickets.front()->ticket;
+      is_try_lock_batch = is_try_lock_batch && next.has_deadline_passed();
+      if (!is_try_lock_batch && !has_room_for(next)) return;
+      waiting_tickets.front()->queue_position.reset();
       admit(next);
       try {
-        if (--next.blocking_key_count_ == 0 && next.wake_) next.wake_();
+        if (--next.awaited_admission_count_ == 0 && next.wake_) next.wake_();
       } catch (const std::exception&) {
         // Memory ran out. The operation still starts, because it checks its ticket once per second.
       }
     }
   }
 
-  std::size_t started_count = 0;
+  std::size_t admitted_count = 0;
   // How many operations on the key may run concurrently. This is the lock's maximum number of
   // holders, or `exclusive` if the started operations specify different maximums.
   Capacity capacity = exclusive;
-  std::list<KeyPosition*> waiting;
+  std::list<KeyPosition*> waiting_tickets;
 };
 
 struct StartTicket::KeyQueues {
@@ -79,15 +79,15 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first_s
   KeyQueues& key_queues = KeyQueues::instance();
   const MutexLock lock(key_queues.mutex);
   try {
-    for (; joined_key_count_ < count; ++joined_key_count_) {
-      KeyPosition& key_position = key_positions_[joined_key_count_];
+    for (; joined_queue_count_ < count; ++joined_queue_count_) {
+      KeyPosition& key_position = key_positions_[joined_queue_count_];
       KeyQueue& key_queue = key_queues.by_lock_hash[key_position.hash];
-      if (key_queue.waiting.empty() && key_queue.has_room_for(*this)) {
+      if (key_queue.waiting_tickets.empty() && key_queue.has_room_for(*this)) {
         key_queue.admit(*this);
       } else {
         key_position.queue_position =
-            key_queue.waiting.insert(key_queue.waiting.end(), &key_position);
-        ++blocking_key_count_;
+            key_queue.waiting_tickets.insert(key_queue.waiting_tickets.end(), &key_position);
+        ++awaited_admission_count_;
       }
     }
   } catch (const std::bad_alloc&) {
@@ -105,15 +105,15 @@ StartTicket::~StartTicket() {
 
 void StartTicket::leave_all_key_queues(KeyQueues& key_queues) noexcept {
   key_queues.mutex.assert_held();
-  for (const KeyPosition& key_position : std::span(key_positions_).first(joined_key_count_)) {
+  for (const KeyPosition& key_position : std::span(key_positions_).first(joined_queue_count_)) {
     KeyQueue& key_queue = key_queues.by_lock_hash[key_position.hash];
     if (key_position.queue_position) {
-      key_queue.waiting.erase(*key_position.queue_position);
+      key_queue.waiting_tickets.erase(*key_position.queue_position);
     } else {
-      --key_queue.started_count;
+      --key_queue.admitted_count;
     }
     key_queue.admit_waiting_tickets(!key_position.queue_position && has_deadline_passed());
-    if (key_queue.started_count == 0) key_queues.by_lock_hash.erase(key_position.hash);
+    if (key_queue.admitted_count == 0) key_queues.by_lock_hash.erase(key_position.hash);
   }
 }
 

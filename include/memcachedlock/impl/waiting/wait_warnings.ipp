@@ -9,7 +9,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-thread_local bool is_standby = false;
+thread_local bool is_in_standby_scope = false;
 
 const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
   if (spec.type != LockType::zlock) {
@@ -52,7 +52,7 @@ void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
 void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
                          Clock::duration waited) noexcept {
   constexpr std::chrono::seconds warn_after{2};
-  if (waited < warn_after || is_standby) return;
+  if (waited < warn_after || is_in_standby_scope) return;
   lock.warn(WarningKind::long_lease,
             "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has expired; if that "
             "process crashed or is hung, give {}",
@@ -91,13 +91,13 @@ void report_recovery(const RoutedLock& lock) noexcept {
   Server& server = lock.server();
   auto& unlocked_runs = server.health().unlocked_runs;
   if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
-  if (const std::size_t runs = unlocked_runs.exchange(0); runs > 0) {
+  if (const std::size_t unlocked_run_count = unlocked_runs.exchange(0); unlocked_run_count > 0) {
     lock.warn(WarningKind::locks_back, "locking at {} has recovered; calls that ran unlocked: {}",
-              server.name(), runs);
+              server.name(), unlocked_run_count);
   }
 }
 
-StandbyScope::StandbyScope() noexcept { is_standby = true; }
-StandbyScope::~StandbyScope() { is_standby = false; }
+StandbyScope::StandbyScope() noexcept { is_in_standby_scope = true; }
+StandbyScope::~StandbyScope() { is_in_standby_scope = false; }
 
 }  // namespace memcachedlock::detail

@@ -28,12 +28,12 @@ class ThreadWaker : private NotificationSocket::Reader {
  private:
   void take_over() noexcept override;
   void sleep(Clock::time_point until, NotificationSocket* notification_socket,
-             Clock::duration longest_sleep);
+             Clock::duration clock_check_interval);
 
   const unsigned process_generation_ = process_generation();
   std::mutex mutex_;
   std::condition_variable state_changed_;
-  bool woken_ = false;
+  bool has_pending_wake_ = false;
   bool is_socket_reader_ = false;
   // The socket that the thread `reader_thread_` is currently blocked on.
   NotificationSocket* socket_being_read_ = nullptr;

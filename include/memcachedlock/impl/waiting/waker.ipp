@@ -12,7 +12,7 @@ namespace {
 /// A timed wait that pthread_cancel() can interrupt, and that may return early. libstdc++ 11
 /// declares its condition variable waits noexcept, so a cancellation inside them would abort the
 /// process. With that version, this function calls pthreads directly.
-void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mutex>& lock,
+void wait_cancellably(std::condition_variable& condition, std::unique_lock<std::mutex>& lock,
                       Clock::duration pause) {
 #if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
   const auto end = std::chrono::steady_clock::now().time_since_epoch() +
@@ -21,10 +21,10 @@ void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mu
   timespec limit{};
   limit.tv_sec = static_cast<std::time_t>(whole_seconds.count());
   limit.tv_nsec = static_cast<long>((end - whole_seconds).count());
-  pthread_cond_clockwait(changed.native_handle(), lock.mutex()->native_handle(), CLOCK_MONOTONIC,
+  pthread_cond_clockwait(condition.native_handle(), lock.mutex()->native_handle(), CLOCK_MONOTONIC,
                          &limit);
 #else
-  changed.wait_for(lock, pause);
+  condition.wait_for(lock, pause);
 #endif
 }
 
@@ -33,7 +33,7 @@ void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mu
 void ThreadWaker::wake() {
   if (process_generation_ != process_generation()) return;
   const std::lock_guard lock(mutex_);
-  woken_ = true;
+  has_pending_wake_ = true;
   // Interrupt the socket read, unless the caller is the reading thread itself, delivering a
   // notification that it has just received.
   if (socket_being_read_ != nullptr && reader_thread_ != std::this_thread::get_id())
@@ -82,7 +82,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
 }
 
 void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notification_socket,
-                        Clock::duration longest_sleep) {
+                        Clock::duration clock_check_interval) {
   if (process_generation_ != process_generation()) {
     // In a forked child, the mutex may have been left locked by one of the parent's threads.
     constexpr std::chrono::milliseconds pause{50};
@@ -90,8 +90,8 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
     return;
   }
   std::unique_lock lock(mutex_);
-  for (auto now = Clock::now(); !woken_ && now < until; now = Clock::now()) {
-    const auto pause = std::min(until - now, longest_sleep);
+  for (auto now = Clock::now(); !has_pending_wake_ && now < until; now = Clock::now()) {
+    const auto pause = std::min(until - now, clock_check_interval);
     if (notification_socket == nullptr || !is_socket_reader_ || !notification_socket->is_open()) {
       wait_cancellably(state_changed_, lock, pause);
       continue;
@@ -103,7 +103,7 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
     lock.lock();
     socket_being_read_ = nullptr;
   }
-  woken_ = false;
+  has_pending_wake_ = false;
 }
 
 }  // namespace memcachedlock::detail
