@@ -62,9 +62,10 @@ ClusterView::ClusterView(MembershipTracker& membership_tracker,
     if (server_views_[index].metadata() == nullptr) continue;
     const ServerMetadata metadata = *server_views_[index].metadata();
     try {
-      add_servers_of(membership_tracker.known().routing(metadata.list.text), gone_servers);
+      add_servers_of(membership_tracker.routing_cache().routing(metadata.list.text), gone_servers);
       if (metadata.next)
-        add_servers_of(membership_tracker.known().routing(metadata.next->text), gone_servers);
+        add_servers_of(membership_tracker.routing_cache().routing(metadata.next->text),
+                       gone_servers);
     } catch (const InvalidServers& error) {
       // Any client can write the metadata, so the list may be invalid.
       server_views_[index].error = fmt::format("{} stores an invalid server list: {}",
@@ -90,12 +91,12 @@ void ClusterView::add_servers_of(const Routing& list,
 StoredServerList ClusterView::list_with_self_marked(const Routing& list,
                                                     const ServerView& view) const {
   for (const Server* server : list.servers()) {
-    const bool is_self =
+    const bool is_viewed_server =
         server == view.server ||
         std::any_of(server_views_.begin(), server_views_.end(), [&](const ServerView& other) {
           return other.server == server && is_same_server(other, view);
         });
-    if (is_self) return {list.text(), server->name()};
+    if (is_viewed_server) return {list.text(), server->name()};
   }
   return {list.text(), {}};
 }

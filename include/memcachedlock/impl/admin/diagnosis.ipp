@@ -46,9 +46,9 @@ void measure_round_trips(detail::Server& server, const Key& key, int rounds, Dia
   const auto measure_until = Clock::now() + time_budget;
   std::vector<std::chrono::nanoseconds> round_trip_times;
   for (int round = 0; round < rounds && Clock::now() < measure_until; ++round) {
-    const auto started = Clock::now();
+    const auto request_sent_at = Clock::now();
     (void)server.read_lock(key);
-    round_trip_times.emplace_back(Clock::now() - started);
+    round_trip_times.emplace_back(Clock::now() - request_sent_at);
   }
   std::sort(round_trip_times.begin(), round_trip_times.end());
   if (round_trip_times.empty()) return;
@@ -149,11 +149,11 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     }
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
     if (const auto tls = detail::tls_options_for(address, client.options())) {
-      const auto expiry_times =
+      const auto certificate_expiry =
           detail::RawSocket(address, tls, client.options().connect_timeout).certificate_expiry();
-      result.certificate_end = expiry_times.server;
-      result.client_certificate_end = expiry_times.client;
-      result.authority_ends = expiry_times.authorities;
+      result.certificate_end = certificate_expiry.server;
+      result.client_certificate_end = certificate_expiry.client;
+      result.authority_ends = certificate_expiry.authorities;
     }
   } catch (const Error& error) {
     result.trouble = error.what();

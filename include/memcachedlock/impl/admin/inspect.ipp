@@ -95,9 +95,10 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
   // The sequence number of a fencing token is the CAS id of the write that acquired the lock. The
   // record still has that CAS id if nobody has written it since.
   const detail::ServerMetadata* const metadata = detail::metadata_in(snapshot);
-  const bool is_unmodified =
+  const bool is_unchanged_since_acquire =
       first_holder.confirmed && first_holder.count == 0 && record.expiry == first_holder.end;
-  if (metadata == nullptr || !is_unmodified || record.encode() != snapshot.lock->value) return {};
+  if (metadata == nullptr || !is_unchanged_since_acquire || record.encode() != snapshot.lock->value)
+    return {};
   return {metadata->fencing_epoch, snapshot.lock->cas.id};
 }
 
@@ -173,22 +174,22 @@ std::string holder_label(const detail::Entry& entry) {
   return fmt::format("{}@{}", entry.owner(), label.substr(0, label.rfind(':')));
 }
 
-/// Removes the holders for which `is_selected` is true. Returns holder_label() of each.
+/// Removes the holders for which `should_remove` is true. Returns holder_label() of each.
 template <class F>
 std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
-                                        const F& is_selected) {
+                                        const F& should_remove) {
   std::vector<std::string> holder_labels;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::parse_record(server.read_lock(key).lock);
     if (!record) break;
-    const auto found = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
-      return record->holds(entry.acquisition_id) && is_selected(entry);
+    const auto holder = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
+      return record->holds(entry.acquisition_id) && should_remove(entry);
     });
-    if (found == record->entries.end()) break;
+    if (holder == record->entries.end()) break;
     // The removal fails if the holder has renewed its lease in the meantime, so read the record
     // again.
-    if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
-    holder_labels.push_back(holder_label(*found));
+    if (!detail::remove_foreign_entry(server, key, holder->acquisition_id, holder->count)) continue;
+    holder_labels.push_back(holder_label(*holder));
     tries = 0;
   }
   return holder_labels;
@@ -233,16 +234,16 @@ std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
 template <class F>
 std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& predicate) {
   const detail::Cluster& cluster = detail::Cluster::of(client);
-  std::exception_ptr first_error;
+  std::exception_ptr home_server_error;
   for (const Key& replica : replicas_of(client, key)) {
-    if (first_error && &cluster.server_of(replica) == &cluster.server_of(key)) continue;
+    if (home_server_error && &cluster.server_of(replica) == &cluster.server_of(key)) continue;
     try {
       if (predicate(replica)) return replica;
     } catch (const Unavailable&) {
-      if (replica.number() == 0) first_error = std::current_exception();
+      if (replica.number() == 0) home_server_error = std::current_exception();
     }
   }
-  if (first_error) std::rethrow_exception(first_error);
+  if (home_server_error) std::rethrow_exception(home_server_error);
   return std::nullopt;
 }
 
@@ -251,26 +252,26 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
 /// only one replica has no majority and is still waiting.
 std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const Key& key) {
   std::vector<LockStatus> held_replicas;
-  std::size_t best_index = 0;
-  const auto identifies_holder = [&](const Key& replica) {
-    const auto inspected = inspect_key(client, replica);
-    if (!inspected) return false;
-    held_replicas.push_back(inspected->status);
-    const Participant& holder = inspected->status.holders.front();
+  std::size_t holder_replica_index = 0;
+  const auto reveals_lock_holder = [&](const Key& replica) {
+    const auto replica_status = inspect_key(client, replica);
+    if (!replica_status) return false;
+    held_replicas.push_back(replica_status->status);
+    const Participant& holder = replica_status->status.holders.front();
     for (std::size_t index = 0; index + 1 < held_replicas.size(); ++index) {
       const Participant& other = held_replicas[index].holders.front();
       if (other.host != holder.host || other.pid != holder.pid) continue;
-      best_index = index;
+      holder_replica_index = index;
       return true;
     }
-    return !inspected->belongs_to_majority_lock;
+    return !replica_status->belongs_to_majority_lock;
   };
   try {
-    (void)find_replica(client, key, identifies_holder);
+    (void)find_replica(client, key, reveals_lock_holder);
   } catch (const Unavailable&) {
     if (held_replicas.empty()) throw;
   }
-  return held_replicas.empty() ? std::nullopt : std::optional(held_replicas[best_index]);
+  return held_replicas.empty() ? std::nullopt : std::optional(held_replicas[holder_replica_index]);
 }
 
 }  // namespace

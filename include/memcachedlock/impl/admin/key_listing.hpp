@@ -30,9 +30,9 @@ class KeyDump {
   enum class State {
     reading,
     done,
-    busy,       ///< Another listing is in progress, or an item was locked.
-    not_known,  ///< The server does not support this dump mode.
-    refused     ///< The server sent an unexpected line. See refusal().
+    busy,              ///< Another listing is in progress, or an item was locked.
+    unsupported_mode,  ///< The server does not support this dump mode.
+    unexpected_line    ///< The server sent an unexpected line. See last_line().
   };
 
   /// Creates a parser that collects only the item names that begin with `prefix`.
@@ -43,7 +43,7 @@ class KeyDump {
   [[nodiscard]] State state() const noexcept { return state_; }
   [[nodiscard]] const std::vector<std::string>& items() const noexcept { return items_; }
   /// Returns the line that was not expected.
-  [[nodiscard]] const std::string& refusal() const noexcept { return line_; }
+  [[nodiscard]] const std::string& last_line() const noexcept { return line_; }
 
  private:
   State parse_line();

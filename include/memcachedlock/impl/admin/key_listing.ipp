@@ -94,12 +94,12 @@ std::vector<std::string> list_items_with_retries(const ServerAddress& server,
     try {
       const KeyDump response = request_key_dump(mode, server, options, prefix, listing_deadline);
       if (response.state() == KeyDump::State::done) return response.items();
-      if (response.state() == KeyDump::State::not_known && mode == "hash") {
+      if (response.state() == KeyDump::State::unsupported_mode && mode == "hash") {
         mode = "all";
         continue;
       }
       if (response.state() != KeyDump::State::busy)
-        throw_listing_rejected(server.to_string(), response.refusal());
+        throw_listing_rejected(server.to_string(), response.last_line());
       is_busy = true;
     } catch (const Failure&) {
       // If the server was busy and the retries have used up the time limit, ignore this failure,
@@ -149,7 +149,7 @@ void KeyDump::read(std::string_view bytes) {
     const auto line_end = bytes.find('\n');
     line_ += bytes.substr(0, line_end);
     if (line_end == std::string_view::npos) {
-      if (line_.size() > max_line_length) state_ = State::refused;
+      if (line_.size() > max_line_length) state_ = State::unexpected_line;
       break;
     }
     bytes.remove_prefix(line_end + 1);
@@ -172,8 +172,8 @@ KeyDump::State KeyDump::parse_line() {
   if (line == "END" || line.starts_with("VERSION ")) return State::done;
   if (line.starts_with("NOTSTARTED")) return State::done;  // the server has no items
   if (line.starts_with("BUSY") || line.starts_with("ERROR locked")) return State::busy;
-  if (line.starts_with("BADCLASS")) return State::not_known;
-  return State::refused;
+  if (line.starts_with("BADCLASS")) return State::unsupported_mode;
+  return State::unexpected_line;
 }
 
 }  // namespace memcachedlock::detail

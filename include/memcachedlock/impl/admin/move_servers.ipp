@@ -34,7 +34,7 @@ class MoveCoordinator {
                   const MoveOptions& options)
       : membership_tracker_(membership_tracker),
         options_(options),
-        new_list_(membership_tracker.known().routing(new_list)) {}
+        new_list_(membership_tracker.routing_cache().routing(new_list)) {}
 
   Moved run() {
     if (options_.wait && options_.wait->count() < 0) {
@@ -54,16 +54,16 @@ class MoveCoordinator {
   std::optional<Moved> run_round() {
     detail::throw_if_stopped(options_.stop);
     detail::ClusterView cluster_view(
-        membership_tracker_, {&membership_tracker_.configured(), &new_list_}, options_.gone);
+        membership_tracker_, {&membership_tracker_.configured_list(), &new_list_}, options_.gone);
     const MoveState state =
         detail::determine_move_state(membership_tracker_, cluster_view, new_list_, options_.gone);
     detail::MoveSteps steps(cluster_view, state, new_list_, options_.stop);
     const milliseconds restart_window = membership_tracker_.options().restart_window;
     old_list_ = state.old_list;
     switch (state.next) {
-      case MoveState::Next::nothing:
+      case MoveState::Step::nothing:
         return Moved::already;
-      case MoveState::Next::initial_list:
+      case MoveState::Step::initial_list:
         // All servers may have been restarted or flushed while earlier leases are still running, so
         // wait for those leases to expire first.
         if (!std::exchange(has_waited_for_initial_list_, true)) {
@@ -73,7 +73,7 @@ class MoveCoordinator {
         report_progress(MoveProgress::Step::begin);
         write_initial_list(cluster_view, new_list_, membership_tracker_.options());
         return Moved::moved;
-      case MoveState::Next::revert:
+      case MoveState::Step::revert:
         // A server that was restarted or flushed may have been the only one that had already
         // switched to the other list. Locks may then be held under that list only, so wait for
         // their leases to expire before reverting.
@@ -84,14 +84,14 @@ class MoveCoordinator {
         report_progress(MoveProgress::Step::begin);
         if (!steps.revert()) return {};
         return Moved::moved;
-      case MoveState::Next::begin:
+      case MoveState::Step::begin:
         report_progress(MoveProgress::Step::begin);
         if (!steps.begin()) return {};
         if (options_.part == MoveOptions::Part::begin) return Moved::begun;
         wait_for(options_.wait.value_or(steps.longest_lease()));
         if (!steps.are_both_lists_intact()) return {};
         break;
-      case MoveState::Next::finish:
+      case MoveState::Step::finish:
         if (options_.part == MoveOptions::Part::begin) return Moved::begun;
         break;
     }
@@ -106,13 +106,13 @@ class MoveCoordinator {
                        new_list_.text()});
   }
 
-  /// Waits for `time`, but for at least 2 s. A waiter that is notified that it has been granted the
-  /// lock may use the lock for that long without contacting the server, and thus without learning
-  /// of the new list.
-  void wait_for(milliseconds time) const {
+  /// Waits for `duration`, but for at least 2 s. A waiter that is notified that it has been granted
+  /// the lock may use the lock for that long without contacting the server, and thus without
+  /// learning of the new list.
+  void wait_for(milliseconds duration) const {
     constexpr milliseconds min_wait{2'000};
-    time = std::max(time, min_wait);
-    const auto deadline = Clock::now() + time + time / 100;
+    duration = std::max(duration, min_wait);
+    const auto deadline = Clock::now() + duration + duration / 100;
     std::condition_variable_any never_notified;
     detail::Mutex mutex;
     for (auto now = Clock::now(); now < deadline; now = Clock::now()) {
@@ -142,7 +142,8 @@ Moved move_servers(const MemcachedClient& client, std::string_view to, const Mov
 
 std::vector<ServerState> show_servers(const MemcachedClient& client) {
   detail::MembershipTracker& membership_tracker = detail::Cluster::of(client).membership_tracker();
-  const detail::ClusterView cluster_view(membership_tracker, {&membership_tracker.configured()});
+  const detail::ClusterView cluster_view(membership_tracker,
+                                         {&membership_tracker.configured_list()});
   std::vector<ServerState> result;
   for (const detail::ServerView& view : cluster_view.server_views()) {
     ServerState& state = result.emplace_back();

@@ -15,14 +15,14 @@ namespace memcachedlock::detail {
 /// The progress of a server list change, derived from the metadata of all servers.
 struct MoveState {
   /// The step that the coordinator (the process that runs the change) must run next.
-  enum class Next {
+  enum class Step {
     initial_list,  ///< No server has a confirmed list, so the new list is the initial one.
     begin,         ///< Some server still uses the old list, or both lists.
     finish,        ///< Some server uses only the new list, and none uses only the old one.
     revert,        ///< A change away from the new list has begun, but no server has completed it.
     nothing        ///< All servers use only the new list.
   };
-  Next next = Next::nothing;
+  Step next = Step::nothing;
   /// The old list, or null if there is none.
   const Routing* old_list = nullptr;
   /// The highest fencing epoch (the high-order part of a fencing token) on any server, including

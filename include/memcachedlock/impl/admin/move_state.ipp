@@ -55,8 +55,8 @@ bool lacks_cas(const ServerView& view) {
 
   Server& server = *view.server;
   const Statistics settings = server.execute({}, &Connection::read_settings);
-  if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
-    return cas->second == "no";
+  if (const auto cas_setting = settings.find("cas_enabled"); cas_setting != settings.end()) {
+    return cas_setting->second == "no";
   }
 
   // The server hides its settings, so write a short-lived item and look at its CAS id.
@@ -90,9 +90,9 @@ void check_server_can_take_part(MembershipTracker& membership_tracker,
   // that contains the same server under two names.
   for (const ServerView& other : cluster_view.server_views()) {
     if (&other == &view) break;
-    const bool are_both_listed =
+    const bool are_both_in_new_list =
         has_server(new_list, *view.server) && has_server(new_list, *other.server);
-    if (are_both_listed && is_same_server(view, other)) {
+    if (are_both_in_new_list && is_same_server(view, other)) {
       problems.push_back(
           fmt::format("{} and {} are the same server", other.server->name(), view.server->name()));
     }
@@ -132,10 +132,10 @@ void add_server_to_state(MoveState& state, const ServerView& view, const Routing
   // change, it also gets a fencing epoch above ServerMetadata::floor, and that epoch is copied to
   // the other servers. Such an epoch on any server therefore shows that one of them lost its
   // metadata.
-  const bool is_recreated =
+  const bool was_metadata_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
   state.was_restarted_or_flushed =
-      state.was_restarted_or_flushed || (is_in_new_list && is_recreated);
+      state.was_restarted_or_flushed || (is_in_new_list && was_metadata_recreated);
 }
 
 /// A summary of which lists the servers store.
@@ -193,7 +193,7 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     summary.any_has_only_old_list = summary.any_has_only_old_list || !metadata->next;
     if (metadata->next && metadata->list.text == new_list.text()) {
       summary.needs_revert = true;
-      summary.old_list = &membership_tracker.known().routing(metadata->next->text);
+      summary.old_list = &membership_tracker.routing_cache().routing(metadata->next->text);
       continue;
     }
 
@@ -208,7 +208,7 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     }
 
     // Clients with two different old lists could lock the same key on different servers.
-    const Routing& old_list = membership_tracker.known().routing(metadata->list.text);
+    const Routing& old_list = membership_tracker.routing_cache().routing(metadata->list.text);
     if (summary.old_list != nullptr && summary.old_list != &old_list) {
       problems.push_back(fmt::format(R"({} uses the server list "{}", but other servers use "{}")",
                                      view.server->name(), old_list.text(),
@@ -247,7 +247,7 @@ void check_gone_servers(const MembershipTracker& membership_tracker,
                         const Routing& new_list) {
   Problems problems;
   for (const ServerAddress& address : gone_servers) {
-    const Server* const server = membership_tracker.known().find_server(address);
+    const Server* const server = membership_tracker.routing_cache().find_server(address);
     const bool is_in_old_list =
         server != nullptr && (old_list == nullptr || has_server(*old_list, *server));
     if (!is_in_old_list || has_server(new_list, *server)) {
@@ -259,27 +259,27 @@ void check_gone_servers(const MembershipTracker& membership_tracker,
   throw_if_any_problem(problems);
 }
 
-MoveState::Next next_step(const StoredListSummary& summary, const Routing& new_list) {
+MoveState::Step next_step(const StoredListSummary& summary, const Routing& new_list) {
   // Ignore servers that are in neither list. An earlier change to the same list removed them, so
   // they say nothing about this one.
-  const bool has_reached_last_step =
+  const bool has_finish_step_begun =
       std::ranges::any_of(summary.servers_with_new_list, [&](const Server* server) {
         return summary.old_list == nullptr || has_server(new_list, *server) ||
                has_server(*summary.old_list, *server);
       });
 
-  if (!summary.any_has_confirmed_list) return MoveState::Next::initial_list;
-  if (has_reached_last_step && summary.is_change_complete) return MoveState::Next::nothing;
+  if (!summary.any_has_confirmed_list) return MoveState::Step::initial_list;
+  if (has_finish_step_begun && summary.is_change_complete) return MoveState::Step::nothing;
 
   // A server that stores only the old list may have granted new leases after the coordinator waited
   // for the old ones to expire, so the change must then start over.
-  if (has_reached_last_step && !summary.any_has_only_old_list) return MoveState::Next::finish;
+  if (has_finish_step_begun && !summary.any_has_only_old_list) return MoveState::Step::finish;
   if (summary.old_list == nullptr) {
     throw_if_any_problem(
         {"none of the reachable servers is in the current server list; pass the current list as "
          "--servers"});
   }
-  return MoveState::Next::begin;
+  return MoveState::Step::begin;
 }
 
 }  // namespace
@@ -298,7 +298,7 @@ MoveState determine_move_state(MembershipTracker& membership_tracker,
 
   if (summary.needs_revert) {
     check_revert_is_safe(cluster_view, summary);
-    state.next = MoveState::Next::revert;
+    state.next = MoveState::Step::revert;
     return state;
   }
 

@@ -37,11 +37,12 @@ namespace {
 using std::chrono::milliseconds;
 
 milliseconds longest_lease_of(const std::vector<ServerView*>& views) {
-  milliseconds longest{1};
+  milliseconds longest_lease{1};
   for (const ServerView* view : views) {
-    if (view->metadata() != nullptr) longest = std::max(longest, view->metadata()->max_lease);
+    if (view->metadata() != nullptr)
+      longest_lease = std::max(longest_lease, view->metadata()->max_lease);
   }
-  return longest;
+  return longest_lease;
 }
 
 /// Returns ServerMetadata::floor if a change is in progress on the server, and 0 otherwise.
@@ -77,10 +78,11 @@ bool MoveSteps::begin() {
   // it start over. The exception is an added server whose restart guard must be removed, which is
   // safe only if every coordinator does start over.
   const std::uint64_t existing_floor = stored_fencing_floor(views.front());
-  const bool has_begun = existing_floor != 0 && std::ranges::all_of(views, [&](const auto* view) {
-                           return stored_fencing_floor(view) == existing_floor;
-                         });
-  if (has_begun && !added_server_has_restart_guard(views)) {
+  const bool has_change_begun =
+      existing_floor != 0 && std::ranges::all_of(views, [&](const auto* view) {
+        return stored_fencing_floor(view) == existing_floor;
+      });
+  if (has_change_begun && !added_server_has_restart_guard(views)) {
     floor_ = existing_floor;
   } else {
     // Raise the fencing epochs before writing the lists. A client that recreates a restarted
@@ -135,8 +137,9 @@ bool MoveSteps::revert() {
   const std::vector<ServerView*> views = servers_in_write_order(&new_list_);
   for (ServerView* view : views) {
     throw_if_stopped(stop_);
-    const bool is_unused = view->metadata() == nullptr && !has_server(new_list_, *view->server);
-    if (view->stores_only_list(new_list_) || is_unused) continue;
+    const bool has_nothing_to_revert =
+        view->metadata() == nullptr && !has_server(new_list_, *view->server);
+    if (view->stores_only_list(new_list_) || has_nothing_to_revert) continue;
 
     // If this server stores only the list that the unfinished change leads to, locks may be held
     // under that list alone, so reverting is unsafe. Either another coordinator is finishing that
@@ -156,18 +159,18 @@ bool MoveSteps::revert() {
 /// of them loses the compare-and-swap before it has changed anything. That also holds if one of
 /// them is a revert.
 std::vector<ServerView*> MoveSteps::servers_in_write_order(const Routing* first_list) const {
-  const auto is_in = [](const Routing* list, const ServerView& view) {
+  const auto is_in_list = [](const Routing* list, const ServerView& view) {
     return list != nullptr && has_server(*list, *view.server);
   };
   std::vector<ServerView*> views;
   for (ServerView& view : cluster_view_.server_views()) {
-    if (!view.is_declared_gone && (is_in(&new_list_, view) || is_in(old_list_, view)))
+    if (!view.is_declared_gone && (is_in_list(&new_list_, view) || is_in_list(old_list_, view)))
       views.push_back(&view);
   }
 
   std::sort(views.begin(), views.end(), [&](const ServerView* view, const ServerView* other) {
-    const bool is_in_first_list = is_in(first_list, *view);
-    if (is_in_first_list != is_in(first_list, *other)) return is_in_first_list;
+    const bool is_in_first_list = is_in_list(first_list, *view);
+    if (is_in_first_list != is_in_list(first_list, *other)) return is_in_first_list;
     return view->server->name() < other->server->name();
   });
 
@@ -195,12 +198,12 @@ std::uint64_t MoveSteps::compute_fencing_floor(const std::vector<ServerView*>& v
   // the current time plus a margin as an upper bound.
   constexpr std::chrono::seconds max_clock_skew{10};
   constexpr std::chrono::seconds clock_resolution{1};
-  const bool any_gone =
+  const bool is_any_server_gone =
       std::ranges::any_of(cluster_view_.server_views(), &ServerView::is_declared_gone);
   for (const ServerView* view : views) {
     const bool has_lost_metadata =
         view->metadata() == nullptr && has_server(*old_list_, *view->server);
-    if (!any_gone && !has_lost_metadata) continue;
+    if (!is_any_server_gone && !has_lost_metadata) continue;
     const auto read_clock = [&](Connection& connection) {
       return view->server->clock_reader().read(connection);
     };
@@ -245,21 +248,22 @@ void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& view
 /// Writes both lists to all servers. Returns false if another client has written concurrently, or
 /// if two addresses turn out to be one server.
 bool MoveSteps::write_both_lists(const std::vector<ServerView*>& views) const {
-  const bool has_begun = std::any_of(views.begin(), views.end(), [](const ServerView* view) {
+  const bool has_change_begun = std::any_of(views.begin(), views.end(), [](const ServerView* view) {
     return stored_fencing_floor(view) != 0;
   });
   for (auto position = views.begin(); position != views.end(); ++position) {
     ServerView& view = **position;
     throw_if_stopped(stop_);
 
-    const bool is_added = !has_server(*old_list_, *view.server);
+    const bool is_added_server = !has_server(*old_list_, *view.server);
     // A server that has never been used has no earlier leases, unless the change has already begun.
-    const bool is_never_used = is_added && view.metadata() == nullptr && !has_begun;
+    const bool is_never_used = is_added_server && view.metadata() == nullptr && !has_change_begun;
     // An added server needs no restart guard (the wait for leases lost in a restart), because any
     // lock that it lost is also held on a server of the old list. Those leases expire before the
     // change completes, because writing a new fencing floor makes every coordinator start its wait
     // over.
-    const bool needs_no_restart_guard = is_never_used || (is_added && view.metadata() != nullptr);
+    const bool needs_no_restart_guard =
+        is_never_used || (is_added_server && view.metadata() != nullptr);
 
     view.write([&](const ClockReading& reading, std::int64_t created_at) {
       ServerMetadata metadata = existing_or_new_metadata(view, reading, created_at);
@@ -346,9 +350,9 @@ void write_initial_list(ClusterView& cluster_view, const Routing& new_list,
   // Create the remaining metadata as a client does on first use. bootstrap_metadata() reports no
   // error if another client interferes, so verify the result.
   MembershipTracker new_list_tracker(new_list.text(), options);
-  bootstrap_metadata(new_list_tracker, *new_list_tracker.configured().servers().front(),
+  bootstrap_metadata(new_list_tracker, *new_list_tracker.configured_list().servers().front(),
                      placeholder_key(), milliseconds(1));
-  in_parallel_or_throw(new_list_tracker.configured().servers(), [&](Server* server) {
+  in_parallel_or_throw(new_list_tracker.configured_list().servers(), [&](Server* server) {
     const auto versioned_metadata = read_metadata(*server, {}).metadata;
     if (!is_confirmed(versioned_metadata) ||
         versioned_metadata->parsed->list.text != new_list.text()) {

@@ -78,24 +78,24 @@ void check_single_server(const std::vector<std::string>& addresses,
                          MembershipTracker& membership_tracker, Server& server, const Key& key,
                          SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
-  IdsByAddress previous;
+  IdsByAddress previous_ids;
   // Report a difference only if two consecutive rounds agree, because a single server may create or
   // lose its metadata between two reads.
   for (int tries = 0; tries < 4; ++tries) {
-    const IdsByAddress current = read_metadata_ids(addresses, server, key);
-    const auto other = std::find_if(current.begin(), current.end(), [&](const auto& entry) {
-      return entry.second != current.front().second;
-    });
-    if (other == current.end()) return;
-    if (current == previous) {
+    const IdsByAddress current_ids = read_metadata_ids(addresses, server, key);
+    const auto differing_entry =
+        std::find_if(current_ids.begin(), current_ids.end(),
+                     [&](const auto& entry) { return entry.second != current_ids.front().second; });
+    if (differing_entry == current_ids.end()) return;
+    if (current_ids == previous_ids) {
       membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("{} points to two servers: {} and {}; use a name that "
                       "points to one server, or an IP address",
-                      server.name(), current.front().first, other->first),
+                      server.name(), current_ids.front().first, differing_entry->first),
           key, kind);
     }
-    previous = current;
+    previous_ids = current_ids;
   }
 }
 
@@ -115,28 +115,33 @@ bool are_only_names_swapped(const std::vector<PeerResponse>& responses, const Ro
 
 /// Marks the server metadata as unconfirmed, which stops the server from granting locks. Returns
 /// whether it has stayed unconfirmed for longer than any lease, so that no lock can still be held.
-bool block_grants_and_check_expired(Server& server, VersionedMetadata versioned, const Key& key) {
+bool block_grants_and_check_expired(Server& server, VersionedMetadata stored_metadata,
+                                    const Key& key) {
   const std::int64_t time = server.time(key);
   const std::optional<MarkerValue> marker = read_unconfirmed_marker(server, key.text());
-  const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
-  if (versioned.parsed->confirmed) {
+  const std::chrono::seconds time_unconfirmed(
+      marker ? time - static_cast<std::int64_t>(marker->number) : time);
+  if (stored_metadata.parsed->confirmed) {
     // Limit how often the `confirmed` flag is cleared, because each time the clients that agree
     // with the stored names have to set it again. The marker holds the time of the last clearing,
     // rounded up by a few seconds, so wait until the server's clock has reached that time.
-    if (age.count() < 0) return false;
-    ServerMetadata metadata = *versioned.parsed;
+    if (time_unconfirmed.count() < 0) return false;
+    ServerMetadata metadata = *stored_metadata.parsed;
     metadata.confirmed = false;
-    const auto written = replace_metadata(server, key.text(), metadata, versioned.cas).metadata;
-    if (!written || !written->parsed || *written->parsed != metadata) return false;
-    versioned = *written;
-  } else if (marker && marker->subject == versioned.cas.id) {
+    const auto written_metadata =
+        replace_metadata(server, key.text(), metadata, stored_metadata.cas).metadata;
+    if (!written_metadata || !written_metadata->parsed || *written_metadata->parsed != metadata)
+      return false;
+    stored_metadata = *written_metadata;
+  } else if (marker && marker->subject == stored_metadata.cas.id) {
     // A waiter that is told by UDP that it has the lock may hold it for 2 s without contacting the
     // server, so wait at least 2 s.
-    constexpr std::chrono::milliseconds max_lease_from_notification{2'000};
-    return age >=
-           with_clock_drift(std::max(versioned.parsed->max_lease, max_lease_from_notification));
+    constexpr std::chrono::milliseconds max_confirmation_grace{2'000};
+    return time_unconfirmed >=
+           with_clock_drift(std::max(stored_metadata.parsed->max_lease, max_confirmation_grace));
   }
-  write_unconfirmed_marker(server, key.text(), versioned.cas.id, server.clock().max_current_time());
+  write_unconfirmed_marker(server, key.text(), stored_metadata.cas.id,
+                           server.clock().max_current_time());
   return false;
 }
 
@@ -168,14 +173,14 @@ void check_former_addresses(MembershipTracker& membership_tracker, Server& serve
 void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
                                const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
-  const bool was_repointed = server.incarnations()->running().size() > 1;
-  if (was_repointed) server.disconnect(server.incarnations()->last().id);
+  const bool was_name_repointed = server.incarnations()->running().size() > 1;
+  if (was_name_repointed) server.disconnect(server.incarnations()->last().id);
   membership_tracker.raise_servers_differ(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
                   server.name()),
-      key, was_repointed ? Kind::replaced : Kind::servers_differ);
+      key, was_name_repointed ? Kind::replaced : Kind::servers_differ);
 }
 
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server,

@@ -42,16 +42,16 @@ using std::chrono::milliseconds;
 struct PeerSurvey {
   // The metadata to copy the server lists from. During a server list change the servers may differ,
   // and this is the metadata of the one on which the change has progressed furthest.
-  std::shared_ptr<const ServerMetadata> latest_metadata;
+  std::shared_ptr<const ServerMetadata> most_advanced_metadata;
   // The responses of the servers that are fully initialized (their metadata is confirmed).
-  std::vector<PeerResponse> confirmed;
+  std::vector<PeerResponse> confirmed_peers;
   // The highest fencing epoch that any of the servers uses, or that a server list change has set as
   // a minimum.
   std::uint64_t highest_epoch = 0;
   // The longest lease that any of the servers has recorded.
   milliseconds longest_lease{0};
   // Other names under which the lists contain the server that is being initialized.
-  std::vector<std::string> aliases;
+  std::vector<std::string> target_aliases;
   // The error of the last server that could not be read.
   std::string error;
 };
@@ -67,10 +67,10 @@ bool is_later_list_change_stage(const ServerMetadata& candidate, const ServerMet
 /// server stores a list, tries the skipped ones too, because they may have recovered and no lock
 /// can be granted without them.
 std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Key& key) {
-  std::vector<Server*> unresponsive;
+  std::vector<Server*> unresponsive_servers;
   std::erase_if(servers, [&](Server* server) {
     if (!server->breaker().is_open_after_timeout()) return false;
-    unresponsive.push_back(server);
+    unresponsive_servers.push_back(server);
     return true;
   });
 
@@ -78,34 +78,35 @@ std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Ke
   const auto has_list = [](const PeerResponse& response) {
     return is_confirmed(response.metadata);
   };
-  if (!unresponsive.empty() && std::ranges::none_of(responses, has_list)) {
-    for (PeerResponse& response : read_all_metadata(unresponsive, key))
+  if (!unresponsive_servers.empty() && std::ranges::none_of(responses, has_list)) {
+    for (PeerResponse& response : read_all_metadata(unresponsive_servers, key))
       responses.push_back(std::move(response));
   }
   return responses;
 }
 
 /// Reads the metadata of all servers in the given membership except `target` and those in
-/// `unresponsive`, and adds any server that fails to `unresponsive`. `id` is the metadata id of
-/// `target`, or 0 if it may have no metadata yet. A response with the same id reveals another name
-/// for `target`.
+/// `unresponsive_servers`, and adds any server that fails to `unresponsive_servers`.
+/// `target_metadata_id` is the metadata id of `target`, or 0 if it may have no metadata yet. A
+/// response with the same id reveals another name for `target`.
 PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membership membership,
-                                const Server& target, std::uint64_t id, const Key& key,
-                                std::vector<const Server*>& unresponsive) {
+                                const Server& target, std::uint64_t target_metadata_id,
+                                const Key& key, std::vector<const Server*>& unresponsive_servers) {
   PeerSurvey survey;
-  std::vector<Server*> others = other_servers(membership, &target);
-  std::erase_if(others, [&](const Server* other) {
-    return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
+  std::vector<Server*> peers = other_servers(membership, &target);
+  std::erase_if(peers, [&](const Server* other) {
+    return std::find(unresponsive_servers.begin(), unresponsive_servers.end(), other) !=
+           unresponsive_servers.end();
   });
 
-  for (const PeerResponse& response : read_peer_lists(std::move(others), key)) {
+  for (const PeerResponse& response : read_peer_lists(std::move(peers), key)) {
     try {
       if (!response.error.empty()) throw Unavailable(response.error);
       if (response.metadata && !response.metadata->parsed) {
         raise_unrecognized_metadata(*response.from, response.metadata->text, key);
       }
     } catch (const Error& error) {
-      unresponsive.push_back(response.from);
+      unresponsive_servers.push_back(response.from);
       survey.error = error.what();
       continue;
     }
@@ -114,7 +115,7 @@ PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membershi
     // Include the fencing epoch and lease even from a server that is still being initialized,
     // because the epoch may already be in use and the lease may belong to a current holder.
     const ServerMetadata& metadata = *response.metadata->parsed;
-    if (metadata.id == id) survey.aliases.push_back(response.from->name());
+    if (metadata.id == target_metadata_id) survey.target_aliases.push_back(response.from->name());
     survey.highest_epoch = std::max({survey.highest_epoch, metadata.fencing_epoch, metadata.floor});
     survey.longest_lease = std::max(survey.longest_lease, metadata.max_lease);
     membership_tracker.check_server_name(*response.from, metadata, key);
@@ -122,10 +123,11 @@ PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membershi
     // Use the server list only if the server is fully initialized (confirmed). Until then, its list
     // has not been checked and may predate a server list change.
     if (!metadata.confirmed) continue;
-    survey.confirmed.push_back(response);
+    survey.confirmed_peers.push_back(response);
     update_lists_consulting_peers(membership_tracker, *response.from, *response.metadata, key);
-    if (!survey.latest_metadata || is_later_list_change_stage(metadata, *survey.latest_metadata))
-      survey.latest_metadata = response.metadata->parsed;
+    if (!survey.most_advanced_metadata ||
+        is_later_list_change_stage(metadata, *survey.most_advanced_metadata))
+      survey.most_advanced_metadata = response.metadata->parsed;
   }
   return survey;
 }
@@ -133,25 +135,26 @@ PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membershi
 /// Copies the server lists from the other servers into `metadata`, and records in each list which
 /// name belongs to `target`.
 void copy_lists(ServerMetadata& metadata, const PeerSurvey& survey, const Server& target) {
-  assert(survey.latest_metadata && survey.latest_metadata->confirmed);
-  const auto with_own_name = [&](const StoredServerList& list) -> StoredServerList {
+  assert(survey.most_advanced_metadata && survey.most_advanced_metadata->confirmed);
+  const auto with_target_name = [&](const StoredServerList& list) -> StoredServerList {
     if (list_contains_server(list.text, target.name())) return {list.text, target.name()};
-    for (const std::string& name : survey.aliases) {
+    for (const std::string& name : survey.target_aliases) {
       if (list_contains_server(list.text, name)) return {list.text, name};
     }
     return {list.text, {}};
   };
 
-  metadata.list = with_own_name(survey.latest_metadata->list);
+  metadata.list = with_target_name(survey.most_advanced_metadata->list);
   metadata.next.reset();
-  if (survey.latest_metadata->next) metadata.next = with_own_name(*survey.latest_metadata->next);
-  metadata.floor = survey.latest_metadata->floor;
+  if (survey.most_advanced_metadata->next)
+    metadata.next = with_target_name(*survey.most_advanced_metadata->next);
+  metadata.floor = survey.most_advanced_metadata->floor;
 }
 
 /// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
 /// this server loses its metadata or fails permanently.
 void share_fencing_epoch(const PeerSurvey& survey, std::uint64_t fencing_epoch, const Key& key) {
-  in_parallel(survey.confirmed, [&](const PeerResponse& other) {
+  in_parallel(survey.confirmed_peers, [&](const PeerResponse& other) {
     try {
       update_metadata(*other.from, key, other.metadata, [&](ServerMetadata& metadata) {
         metadata.fencing_epoch = std::max(metadata.fencing_epoch, fencing_epoch);
@@ -165,34 +168,34 @@ void share_fencing_epoch(const PeerSurvey& survey, std::uint64_t fencing_epoch, 
 /// Returns a suffix for an error message that tells the operator how to proceed if the server
 /// `unresponsive_server` never recovers.
 std::string server_removal_advice(const Routing& list, const Server& unresponsive_server) {
-  std::vector<ServerAddress> remaining = list.addresses();
-  std::erase(remaining, unresponsive_server.address());
+  std::vector<ServerAddress> remaining_servers = list.addresses();
+  std::erase(remaining_servers, unresponsive_server.address());
   return fmt::format(
       "; if it is permanently gone, run: memcachedlock servers move --to {} --gone {}",
-      list_text(remaining), unresponsive_server.name());
+      list_text(remaining_servers), unresponsive_server.name());
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws
 /// ServerError.
-void check_cas_enabled(Server& server, const VersionedMetadata& created, const Key& key) {
-  if (created.cas.id != 0) return;
+void check_cas_enabled(Server& server, const VersionedMetadata& new_metadata, const Key& key) {
+  if (new_metadata.cas.id != 0) return;
   remove_metadata(server, key.text());
   raise_no_cas(server, key);
 }
 
 /// Creates the server metadata unless it already exists. New metadata is unconfirmed, so the server
 /// grants no locks yet. `set_lists` sets the server lists, and may return false to cancel the
-/// write. `earlier_max_lease` is the longest lease that the other servers have recorded.
+/// write. `max_lease_before_restart` is the longest lease that the other servers have recorded.
 template <class SetLists>
 Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
-                      milliseconds earlier_max_lease, std::uint64_t highest_epoch,
+                      milliseconds max_lease_before_restart, std::uint64_t highest_epoch,
                       const SetLists& set_lists) {
   RestartTracker& tracker = server.restart_tracker();
   std::uint64_t id = 0;
   const auto make_metadata = [&](const ClockReading& reading, std::int64_t created_at) {
-    earlier_max_lease = std::max(earlier_max_lease, tracker.longest_lease());
-    ServerMetadata metadata = tracker.make_metadata(std::max(lease, earlier_max_lease), reading,
-                                                    created_at, highest_epoch);
+    max_lease_before_restart = std::max(max_lease_before_restart, tracker.longest_lease());
+    ServerMetadata metadata = tracker.make_metadata(std::max(lease, max_lease_before_restart),
+                                                    reading, created_at, highest_epoch);
     metadata.confirmed = false;
     id = metadata.id;
     return set_lists(metadata, reading) ? std::optional(metadata) : std::nullopt;
@@ -206,7 +209,7 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
   // server without compare-and-swap (CAS id 0), which is about to be rejected.
   const bool did_create_metadata = id != 0 && metadata_id_of(snapshot.metadata) == id;
   if (did_create_metadata && snapshot.metadata->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, earlier_max_lease, MarkerWriterRole::creator);
+    note_earlier_lease(server, key.text(), id, max_lease_before_restart, MarkerWriterRole::creator);
   return snapshot;
 }
 
@@ -215,13 +218,13 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
 void initialize_all_servers(MembershipTracker& membership_tracker, const Key& key,
                             milliseconds lease) {
   const Routing& list = *membership_tracker.membership().list;
-  const auto accept_metadata = [&](Server& server, const Snapshot& snapshot) {
+  const auto check_and_apply_metadata = [&](Server& server, const Snapshot& snapshot) {
     if (!snapshot.metadata) return false;
     check_cas_enabled(server, *snapshot.metadata, key);
     if (!snapshot.metadata->parsed) {
       raise_unrecognized_metadata(server, snapshot.metadata->text, key);
     }
-    membership_tracker.learn(server, *snapshot.metadata, key);
+    membership_tracker.update_membership(server, *snapshot.metadata, key);
     return true;
   };
 
@@ -233,7 +236,8 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       metadata.list = {list.text(), server->name()};
       return true;
     };
-    if (!accept_metadata(*server, add_metadata(*server, key, lease, {}, 0, set_lists))) return;
+    if (!check_and_apply_metadata(*server, add_metadata(*server, key, lease, {}, 0, set_lists)))
+      return;
   }
 
   // Read everything again, because a server may have lost its metadata and received a different
@@ -248,7 +252,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       reads, [&](MetadataRead& read) { read.snapshot = read_metadata(*read.server, key.text()); });
   std::uint64_t highest_epoch = 0;
   for (const auto& [server, snapshot] : reads) {
-    if (!accept_metadata(*server, snapshot)) return;
+    if (!check_and_apply_metadata(*server, snapshot)) return;
     highest_epoch = std::max(highest_epoch, snapshot.metadata->parsed->fencing_epoch);
   }
 
@@ -273,7 +277,8 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
   for (const auto& [server, snapshot] : reads) {
     ServerMetadata metadata = *snapshot.metadata->parsed;
     metadata.confirmed = true;
-    const auto confirm = [&](const ClockReading& reading, std::int64_t /*created_at*/) {
+    const auto make_confirmed_metadata = [&](const ClockReading& reading,
+                                             std::int64_t /*created_at*/) {
       // If the metadata has survived a flush, other metadata with a higher fencing epoch may have
       // been in use since. An epoch based on the current time is at least as high.
       if (RestartTracker::predates_last_flush(metadata, reading.flushes))
@@ -282,7 +287,8 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       metadata.fencing_epoch = highest_epoch;
       return std::optional(metadata);
     };
-    const Snapshot written = write_metadata(*server, key.text(), confirm, snapshot.metadata->cas);
+    const Snapshot written =
+        write_metadata(*server, key.text(), make_confirmed_metadata, snapshot.metadata->cas);
     if (!is_confirmed(written.metadata)) return;
   }
 }
@@ -321,12 +327,12 @@ Snapshot restore_metadata(Server& here, const PeerSurvey& first, std::uint64_t i
 
 /// Copies the other servers' lists into the metadata of `target` and marks it as confirmed, so that
 /// the server can grant locks. `second` summarizes the other servers, and must have been read after
-/// `versioned`, the current metadata of `target`.
+/// `stored_metadata`, the current metadata of `target`.
 void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
-                      VersionedMetadata versioned, const PeerSurvey& second, const Key& key,
+                      VersionedMetadata stored_metadata, const PeerSurvey& second, const Key& key,
                       milliseconds lease) {
-  assert(versioned.parsed && !versioned.parsed->confirmed);
-  ServerMetadata metadata = *versioned.parsed;
+  assert(stored_metadata.parsed && !stored_metadata.parsed->confirmed);
+  ServerMetadata metadata = *stored_metadata.parsed;
   check_not_load_balanced(membership_tracker, target, key);
 
   // This server's fencing epoch (the high-order part of its tokens) must be at least as high as
@@ -337,17 +343,18 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
   if (metadata.fencing_epoch < second.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
     metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
-    const auto written = replace_metadata(target, key.text(), metadata, versioned.cas).metadata;
+    const auto written =
+        replace_metadata(target, key.text(), metadata, stored_metadata.cas).metadata;
     const bool is_stored = written && written->parsed && *written->parsed == metadata;
     if (!is_stored) return;
-    versioned = *written;
+    stored_metadata = *written;
   }
   share_fencing_epoch(second, metadata.fencing_epoch, key);
 
   copy_lists(metadata, second, target);
   metadata.confirmed = true;
   metadata.max_lease = std::max({metadata.max_lease, lease, second.longest_lease});
-  (void)replace_metadata(target, key.text(), metadata, versioned.cas);
+  (void)replace_metadata(target, key.text(), metadata, stored_metadata.cas);
 }
 
 }  // namespace
@@ -357,14 +364,14 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   Snapshot snapshot = read_metadata(target, key.text());
   if (is_confirmed(snapshot.metadata)) return;  // Another client has finished the bootstrap.
 
-  std::vector<const Server*> unresponsive;
-  const PeerSurvey first =
+  std::vector<const Server*> unresponsive_servers;
+  const PeerSurvey first_survey =
       survey_other_servers(membership_tracker, membership_tracker.membership(), target,
-                           /*id=*/0, key, unresponsive);
-  if (!first.latest_metadata) {
+                           /*target_metadata_id=*/0, key, unresponsive_servers);
+  if (!first_survey.most_advanced_metadata) {
     const Routing& list = *membership_tracker.membership().list;
-    if (!unresponsive.empty())
-      raise_cannot_initialize_list(list, *unresponsive.front(), first.error, key);
+    if (!unresponsive_servers.empty())
+      raise_cannot_initialize_list(list, *unresponsive_servers.front(), first_survey.error, key);
 
     // Let only one thread initialize the list, by running the work under the FirstContact of the
     // list's first server, which makes the other threads wait. Otherwise threads whose keys are
@@ -376,7 +383,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
 
   membership_tracker.report_list_change(target);
   if (!snapshot.metadata)
-    snapshot = restore_metadata(target, first, snapshot.incarnation, key, lease);
+    snapshot = restore_metadata(target, first_survey, snapshot.incarnation, key, lease);
   if (!snapshot.metadata) return;  // The server has restarted again, or is out of memory.
   check_cas_enabled(target, *snapshot.metadata, key);
   const ServerMetadata* const metadata = metadata_in(snapshot);
@@ -387,18 +394,19 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   // old list. This server's metadata still gets both lists, so the servers of both must learn its
   // fencing epoch.
   Membership membership = membership_tracker.membership();
-  if (membership.next == nullptr && first.latest_metadata->next)
-    membership.next = &membership_tracker.routing_of(*first.latest_metadata->next, target, key);
+  if (membership.next == nullptr && first_survey.most_advanced_metadata->next)
+    membership.next =
+        &membership_tracker.routing_of(*first_survey.most_advanced_metadata->next, target, key);
 
   // Read the other servers again, because an entire server list change may have completed since the
   // first read. Now that this server's metadata exists, no change can be missed. The process that
   // runs a change will either find and update this metadata, or has already updated the servers
   // that are read here. If none of them has a list, the metadata stays unconfirmed and the caller
   // retries.
-  const PeerSurvey second =
-      survey_other_servers(membership_tracker, membership, target, metadata->id, key, unresponsive);
-  if (second.latest_metadata)
-    confirm_metadata(membership_tracker, target, *snapshot.metadata, second, key, lease);
+  const PeerSurvey second_survey = survey_other_servers(membership_tracker, membership, target,
+                                                        metadata->id, key, unresponsive_servers);
+  if (second_survey.most_advanced_metadata)
+    confirm_metadata(membership_tracker, target, *snapshot.metadata, second_survey, key, lease);
 }
 
 }  // namespace memcachedlock::detail

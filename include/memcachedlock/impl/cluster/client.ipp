@@ -149,8 +149,8 @@ MemcachedClient MemcachedClient::from_environment() {
   };
   // Never destroyed, because functions that the application has wrapped in a lock may be called
   // after static objects are destroyed.
-  static auto& per_process = *new detail::PerProcess<Clients>;
-  Clients& clients = per_process.get();
+  static auto& per_process_clients = *new detail::PerProcess<Clients>;
+  Clients& clients = per_process_clients.get();
   const std::string servers = servers_from_environment();
   const ClientOptions options = options_from_environment();
   const Settings settings{servers, options.sasl_user, options.sasl_password, options.tls};
@@ -163,7 +163,7 @@ MemcachedClient MemcachedClient::from_environment() {
 }
 
 const std::vector<ServerAddress>& MemcachedClient::servers() const noexcept {
-  return cluster_->membership_tracker().configured().addresses();
+  return cluster_->membership_tracker().configured_list().addresses();
 }
 
 const ClientOptions& MemcachedClient::options() const noexcept { return cluster_->options(); }

@@ -71,15 +71,16 @@ class Cluster {
   /// length, so that admit() need not check or correct it. admit() may still send a request to find
   /// out how long to wait after a restart or flush.
   [[nodiscard]] bool is_metadata_current(Server& server,
-                                         const std::optional<VersionedMetadata>& versioned,
+                                         const std::optional<VersionedMetadata>& stored_metadata,
                                          std::uint64_t incarnation,
                                          std::chrono::milliseconds lease) const;
   /// Returns whether the server metadata that was read with a renewal allows a lease of this
   /// length. If not, the caller must call admit(). Sends no request. Throws ServersDiffer.
-  bool allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
+  bool allows_renewal(Server& server, const std::optional<VersionedMetadata>& stored_metadata,
                       std::chrono::milliseconds lease, const Key& key);
   /// Throws ServersDiffer or ServerError if the metadata contradicts this client's server lists.
-  void check(Server& server, const std::optional<VersionedMetadata>& versioned, const Key& key);
+  void check(Server& server, const std::optional<VersionedMetadata>& stored_metadata,
+             const Key& key);
   /// Called when the server `unresponsive` fails to respond. Checks on the other servers, at most
   /// once per second, whether the server list has changed, and returns true if so. Throws
   /// ServersDiffer on a mismatch, even between two checks, so that a wrong list is not mistaken for
@@ -108,14 +109,15 @@ class Cluster {
   std::shared_ptr<const ServerMetadata> reconcile_metadata(Server& server, const Key& key,
                                                            const Snapshot& snapshot,
                                                            std::chrono::milliseconds lease);
-  /// Records the server metadata in `latest` in the server's RestartTracker. If it reveals a
-  /// restart or flush, returns how long the erased leases may still run.
-  std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,
-                                                   const Snapshot& latest,
-                                                   std::chrono::milliseconds lease);
-  void report_restart(Server& server, const Key& key, std::chrono::milliseconds guard);
-  Admission decide(Server& server, const Key& key, std::chrono::milliseconds lease,
-                   RestartGuard guard);
+  /// Records the server metadata in `latest_snapshot` in the server's RestartTracker. If it reveals
+  /// a restart or flush, returns how long the erased leases may still run.
+  std::optional<std::chrono::milliseconds> update_restart_tracker(Server& server, const Key& key,
+                                                                  const Snapshot& latest_snapshot,
+                                                                  std::chrono::milliseconds lease);
+  void report_restart(Server& server, const Key& key,
+                      std::chrono::milliseconds lost_lease_duration);
+  Admission apply_restart_guard(Server& server, const Key& key, std::chrono::milliseconds lease,
+                                RestartGuard guard);
 
   const ClientOptions options_;
   MembershipTracker membership_tracker_;

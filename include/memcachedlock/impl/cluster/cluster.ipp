@@ -6,9 +6,9 @@
 // includes the server metadata. On the fast path the metadata is unchanged, and neither function
 // sends a request.
 //
-// If the metadata is missing or has changed, reconcile_metadata() creates or corrects it. observe()
-// then passes it to the RestartTracker, which detects restarts and flushes. Finally, decide()
-// consults the tracker on whether the acquire must wait.
+// If the metadata is missing or has changed, reconcile_metadata() creates or corrects it.
+// update_restart_tracker() then passes it to the RestartTracker, which detects restarts and
+// flushes. Finally, apply_restart_guard() consults the tracker on whether the acquire must wait.
 #include "cluster.hpp"
 
 #include <fmt/format.h>
@@ -43,22 +43,22 @@ struct VerifiedMembership {
 Cluster::Cluster(std::string_view servers, ClientOptions options)
     : options_(std::move(options)),
       membership_tracker_(servers, options_),
-      name_(to_safe_token(membership_tracker_.configured().text(), max_name_length)) {}
+      name_(to_safe_token(membership_tracker_.configured_list().text(), max_name_length)) {}
 
 Server& Cluster::server_at(const ServerAddress& address) {
-  Server* const found = membership_tracker_.known().find_server(address);
-  if (found == nullptr) {
+  Server* const server = membership_tracker_.routing_cache().find_server(address);
+  if (server == nullptr) {
     throw InvalidServers(
         fmt::format("{} is not one of this client's servers", address.to_string()));
   }
-  return *found;
+  return *server;
 }
 
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   membership_tracker_.mismatch_cache().raise_if_recent(server, key.text());
   const bool had_mismatch = membership_tracker_.mismatch_cache().has_mismatch(server);
   if (server.restart_tracker().has_seen_metadata() && !had_mismatch)
-    return decide(server, key, lease, guard);
+    return apply_restart_guard(server, key, lease, guard);
 
   // The server is new to this client, or stored a different list last time. Read its metadata
   // before writing, because an entry could disturb the clients that legitimately use the server.
@@ -84,7 +84,7 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
   }
 
   assert(metadata->max_lease >= lease);
-  Admission admission = decide(server, key, lease, guard);
+  Admission admission = apply_restart_guard(server, key, lease, guard);
   admission.metadata = std::move(metadata);
   return admission;
 }
@@ -93,68 +93,70 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
                                                                   const Snapshot& snapshot,
                                                                   milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
-  const bool was_requested = snapshot.metadata || snapshot.includes_metadata;
-  Snapshot latest = was_requested ? snapshot : read_metadata(server, key.text());
+  const bool has_read_metadata = snapshot.metadata || snapshot.includes_metadata;
+  Snapshot latest_snapshot = has_read_metadata ? snapshot : read_metadata(server, key.text());
 
   // Each iteration either accepts the metadata, or corrects one thing and reads it again.
   // Corrections and lost races need fewer iterations than this limit, so reaching it means that the
   // server is dropping writes.
   constexpr int max_iterations = 16;
   for (int iteration = 0; iteration < max_iterations; ++iteration) {
-    if (latest.metadata && latest.metadata->cas.id == 0) raise_no_cas(server, key);
-    if (latest.metadata && !latest.metadata->parsed) {
-      raise_unrecognized_metadata(server, latest.metadata->text, key);
+    if (latest_snapshot.metadata && latest_snapshot.metadata->cas.id == 0)
+      raise_no_cas(server, key);
+    if (latest_snapshot.metadata && !latest_snapshot.metadata->parsed) {
+      raise_unrecognized_metadata(server, latest_snapshot.metadata->text, key);
     }
 
     // The server is new, or was restarted or flushed. Only one thread per client initializes it.
-    if (!is_confirmed(latest.metadata)) {
+    if (!is_confirmed(latest_snapshot.metadata)) {
       server.first_contact().run(
           key.text(), [&] { bootstrap_metadata(membership_tracker_, server, key, lease); });
-      latest = read_metadata(server, key.text());
+      latest_snapshot = read_metadata(server, key.text());
       continue;
     }
 
     // A restart never brings back an old metadata id, so this address must point to two servers,
     // and both could grant the same key (PROTOCOL.md, "One server list").
-    auto metadata = latest.metadata->parsed;
-    if (tracker.is_superseded_metadata(*metadata, latest.metadata->cas.sent_at))
+    auto metadata = latest_snapshot.metadata->parsed;
+    if (tracker.is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
       raise_metadata_reappeared(membership_tracker_, server, *metadata, key);
 
     // Follow a server list change if the metadata shows one. Any other mismatch throws, because two
     // clients could otherwise lock the same key on different servers (PROTOCOL.md, "Rules of the
     // server list").
     const Membership* const membership_before = &membership();
-    update_lists_consulting_peers(membership_tracker_, server, *latest.metadata, key);
+    update_lists_consulting_peers(membership_tracker_, server, *latest_snapshot.metadata, key);
     report_list_change(server);
 
     // A server list change lets old locks expire by waiting for the longest lease that the metadata
     // records. A longer lease must therefore be recorded on all servers before it is used
     // (PROTOCOL.md, "Rules of server list changes").
-    const auto corrected =
-        tracker.corrected(*metadata, latest.metadata->cas.id, lease, latest.incarnation);
-    if (corrected && corrected->max_lease > metadata->max_lease) {
-      raise_longest_lease(membership_tracker_, server, key, corrected->max_lease,
+    const auto corrected_metadata = tracker.corrected(*metadata, latest_snapshot.metadata->cas.id,
+                                                      lease, latest_snapshot.incarnation);
+    if (corrected_metadata && corrected_metadata->max_lease > metadata->max_lease) {
+      raise_longest_lease(membership_tracker_, server, key, corrected_metadata->max_lease,
                           lease > metadata->max_lease);
-      latest = read_metadata(server, key.text());
+      latest_snapshot = read_metadata(server, key.text());
       continue;
     }
 
     // Write the corrected metadata. It needs either a new id because it has survived a flush, or a
     // higher fencing epoch because fencing tokens would otherwise decrease.
-    if (corrected) {
+    if (corrected_metadata) {
       const auto make_metadata = [&](const ClockReading&, std::int64_t created_at) {
-        ServerMetadata next = *corrected;
+        ServerMetadata new_metadata = *corrected_metadata;
         // A new id means that a flush dropped the locks but left the metadata.
-        if (next.id != metadata->id) next.created_at = created_at;
-        return std::optional(next);
+        if (new_metadata.id != metadata->id) new_metadata.created_at = created_at;
+        return std::optional(new_metadata);
       };
-      latest = write_metadata(server, key.text(), make_metadata, latest.metadata->cas);
+      latest_snapshot =
+          write_metadata(server, key.text(), make_metadata, latest_snapshot.metadata->cas);
       continue;
     }
 
     // Remember which of the client's lists matched, so that the next acquire can skip these checks.
     // Store null if the lists have changed in the meantime, which forces a new comparison.
-    const auto lost_lease_duration = observe(server, key, latest, lease);
+    const auto lost_lease_duration = update_restart_tracker(server, key, latest_snapshot, lease);
     server.state<VerifiedMembership>().membership.store(
         &membership() == membership_before ? membership_before : nullptr,
         std::memory_order_release);
@@ -166,18 +168,19 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
 
 /// A new metadata id is stored in the RestartTracker only after the server's addresses have been
 /// checked. If that check throws, the next call still sees the id as new and repeats the check.
-std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& latest,
-                                             milliseconds lease) {
+std::optional<milliseconds> Cluster::update_restart_tracker(Server& server, const Key& key,
+                                                            const Snapshot& latest_snapshot,
+                                                            milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
-  assert(is_confirmed(latest.metadata));
-  const ServerMetadata& metadata = *latest.metadata->parsed;
+  assert(is_confirmed(latest_snapshot.metadata));
+  const ServerMetadata& metadata = *latest_snapshot.metadata->parsed;
   std::optional<milliseconds> lost_lease_duration;
-  const auto update_tracker = [&] {
+  const auto record_in_tracker = [&] {
     const std::int64_t last_flush = tracker.needs_last_flush_time(metadata)
                                         ? server.execute(key.text(), &Connection::read_last_flush)
                                         : 0;
-    lost_lease_duration = tracker.observe(metadata, latest.metadata->cas.id, lease,
-                                          latest.incarnation, Clock::now(), last_flush);
+    lost_lease_duration = tracker.observe(metadata, latest_snapshot.metadata->cas.id, lease,
+                                          latest_snapshot.incarnation, Clock::now(), last_flush);
   };
 
   // A new metadata id usually means a restart or flush, but it may also be a second server behind
@@ -186,11 +189,11 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   // for it to expire.
   const auto check_new_metadata_id = [&] {
     check_addresses(membership_tracker_, server, key);
-    if (const milliseconds earlier_max_lease = tracker.longest_lease();
-        earlier_max_lease.count() > 0)
-      note_earlier_lease(server, key.text(), metadata.id, earlier_max_lease,
+    if (const milliseconds max_lease_before_restart = tracker.longest_lease();
+        max_lease_before_restart.count() > 0)
+      note_earlier_lease(server, key.text(), metadata.id, max_lease_before_restart,
                          MarkerWriterRole::other_client);
-    update_tracker();
+    record_in_tracker();
   };
 
   // Only one thread runs the check. The others wait for it, and then find that the tracker already
@@ -198,22 +201,23 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   while (metadata.id != tracker.id()) {
     if (server.first_contact().run(key.text(), check_new_metadata_id)) return lost_lease_duration;
   }
-  update_tracker();
+  record_in_tracker();
   return lost_lease_duration;
 }
 
-void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {
+void Cluster::report_restart(Server& server, const Key& key, milliseconds lost_lease_duration) {
   check_former_addresses(membership_tracker_, server, key);
   if (!options_.observer) return;
   Event event;
   event.kind = EventKind::restart_seen;
   event.server = server.name();
-  event.duration = guard;
+  event.duration = lost_lease_duration;
   event.token = FencingToken{server.restart_tracker().fencing_epoch(), 0};
   notify_observer(options_, event);
 }
 
-Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
+Admission Cluster::apply_restart_guard(Server& server, const Key& key, milliseconds lease,
+                                       RestartGuard guard) {
   check_hostname(membership_tracker_, server, key);
   RestartTracker& tracker = server.restart_tracker();
   Admission admission = tracker.decide(guard, lease, Clock::now());
@@ -229,44 +233,47 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   // item `^earlier` records the longest lease that was actually in use before the restart, which
   // may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
-  const auto earlier_max_lease = earlier_lease(server, key.text(), id);
-  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier_max_lease)
+  const auto max_lease_before_restart = earlier_lease(server, key.text(), id);
+  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), max_lease_before_restart)
                             : admission;
 }
 
-bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedMetadata>& versioned,
+bool Cluster::is_metadata_current(Server& server,
+                                  const std::optional<VersionedMetadata>& stored_metadata,
                                   std::uint64_t incarnation, milliseconds lease) const {
-  return versioned && versioned->parsed &&
-         server.restart_tracker().is_current(*versioned->parsed, versioned->cas.id, lease,
-                                             incarnation) &&
+  return stored_metadata && stored_metadata->parsed &&
+         server.restart_tracker().is_current(*stored_metadata->parsed, stored_metadata->cas.id,
+                                             lease, incarnation) &&
          server.state<VerifiedMembership>().membership.load(std::memory_order_acquire) ==
              &membership();
 }
 
-bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
+bool Cluster::allows_renewal(Server& server,
+                             const std::optional<VersionedMetadata>& stored_metadata,
                              milliseconds lease, const Key& key) {
   // Reject a lease longer than the metadata records, because a server list change would not wait
   // for it to expire. Also reject old metadata that reappears after this client has seen it
   // replaced, because that reveals a second server behind the address, which may have granted the
   // key to another client.
-  if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
-  if (server.restart_tracker().is_superseded_metadata(*versioned->parsed, versioned->cas.sent_at))
+  if (!is_confirmed(stored_metadata) || stored_metadata->parsed->max_lease < lease) return false;
+  if (server.restart_tracker().is_superseded_metadata(*stored_metadata->parsed,
+                                                      stored_metadata->cas.sent_at))
     return false;
 
   // A process that only renews leases must also notice a repointed host name or a server list
   // change.
   check_hostname(membership_tracker_, server, key);
-  server.restart_tracker().note_metadata_seen(*versioned->parsed);
-  membership_tracker_.learn(server, *versioned, key);
+  server.restart_tracker().note_metadata_seen(*stored_metadata->parsed);
+  membership_tracker_.update_membership(server, *stored_metadata, key);
   return true;
 }
 
-void Cluster::check(Server& server, const std::optional<VersionedMetadata>& versioned,
+void Cluster::check(Server& server, const std::optional<VersionedMetadata>& stored_metadata,
                     const Key& key) {
-  if (!versioned) return;
-  if (!versioned->parsed) raise_unrecognized_metadata(server, versioned->text, key);
-  if (versioned->parsed->confirmed)
-    update_lists_consulting_peers(membership_tracker_, server, *versioned, key);
+  if (!stored_metadata) return;
+  if (!stored_metadata->parsed) raise_unrecognized_metadata(server, stored_metadata->text, key);
+  if (stored_metadata->parsed->confirmed)
+    update_lists_consulting_peers(membership_tracker_, server, *stored_metadata, key);
   report_list_change(server);
 }
 
@@ -276,9 +283,10 @@ bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   // During an outage every acquire gets here, so query the other servers at most once per second.
   constexpr std::chrono::seconds check_interval{1};
   const auto now = Clock::now();
-  auto last = last_list_change_check_at_.load();
-  if (last != Clock::time_point::min() && now < last + check_interval) return false;
-  if (!last_list_change_check_at_.compare_exchange_strong(last, now)) return false;
+  auto last_check_at = last_list_change_check_at_.load();
+  if (last_check_at != Clock::time_point::min() && now < last_check_at + check_interval)
+    return false;
+  if (!last_list_change_check_at_.compare_exchange_strong(last_check_at, now)) return false;
   return detect_list_change(membership_tracker_, unresponsive, key);
 }
 

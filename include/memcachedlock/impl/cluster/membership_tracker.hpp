@@ -66,11 +66,11 @@ class MembershipTracker {
   MembershipTracker(std::string_view servers, const ClientOptions& options);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
-  [[nodiscard]] RoutingCache& known() noexcept { return routing_cache_; }
-  [[nodiscard]] const RoutingCache& known() const noexcept { return routing_cache_; }
+  [[nodiscard]] RoutingCache& routing_cache() noexcept { return routing_cache_; }
+  [[nodiscard]] const RoutingCache& routing_cache() const noexcept { return routing_cache_; }
   [[nodiscard]] ListMismatchCache& mismatch_cache() noexcept { return mismatch_cache_; }
   /// Returns the configured list, or the old list if the client was configured with `OLD>NEW`.
-  [[nodiscard]] const Routing& configured() const noexcept { return *configured_list_; }
+  [[nodiscard]] const Routing& configured_list() const noexcept { return *configured_list_; }
   [[nodiscard]] const Membership& membership() const noexcept {
     return *membership_.load(std::memory_order_acquire);
   }
@@ -78,7 +78,7 @@ class MembershipTracker {
   /// Updates the membership if the server's metadata shows a server list change. Throws
   /// ServersDiffer if the metadata has a different list that no such change explains, and
   /// ServerError if its list is invalid.
-  void learn(Server& server, const VersionedMetadata& versioned, const Key& key);
+  void update_membership(Server& server, const VersionedMetadata& stored_metadata, const Key& key);
   /// Checks that this client's name for the server leads to the same machine as it does for other
   /// clients. The metadata on each server says which name in the list refers to that server. Throws
   /// ServersDiffer if the list contains this client's name for the server, but the metadata gives
@@ -109,7 +109,7 @@ class MembershipTracker {
                                  const Key& key);
   /// Returns the membership that the client should use after seeing this metadata.
   [[nodiscard]] Membership membership_from_metadata(Server& server,
-                                                    const VersionedMetadata& versioned,
+                                                    const VersionedMetadata& stored_metadata,
                                                     const Key& key);
   [[nodiscard]] Membership membership_during_change(const Server& server,
                                                     const ServerMetadata& metadata,
@@ -131,7 +131,7 @@ class MembershipTracker {
   /// The minimum fencing epoch that the last server list change set for keys that move to another
   /// server (ServerMetadata::floor). It is used to detect that the change was reverted, in which
   /// case a server stores only the old list but has a higher epoch than this.
-  std::atomic<std::uint64_t> list_change_min_epoch_{0};
+  std::atomic<std::uint64_t> list_change_fencing_floor_{0};
   // The list that was last reported to the observer, or initially the configured list.
   std::atomic<const Routing*> last_reported_list_{nullptr};
 };

@@ -16,13 +16,14 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether the server's stored list is equivalent to `ours`. Two single-server lists are
-/// equivalent even if they name the server differently, because that one server stores
-/// every key either way.
-bool matches_list(const Routing* ours, const StoredServerList& list, const Server& server) {
-  if (ours == nullptr) return false;
-  if (ours->text() == list.text) return true;
-  const bool is_only_server = ours->servers().size() == 1 && ours->servers().front() == &server;
+/// Returns whether the server's stored list is equivalent to `client_list`. Two single-server lists
+/// are equivalent even if they name the server differently, because that one server stores every
+/// key either way.
+bool matches_list(const Routing* client_list, const StoredServerList& list, const Server& server) {
+  if (client_list == nullptr) return false;
+  if (client_list->text() == list.text) return true;
+  const bool is_only_server =
+      client_list->servers().size() == 1 && client_list->servers().front() == &server;
   return is_only_server && list.has_single_server() && !list.self.empty();
 }
 
@@ -50,28 +51,29 @@ MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptio
   set_membership({configured_list_, nullptr});
 }
 
-void MembershipTracker::learn(Server& server, const VersionedMetadata& versioned, const Key& key) {
-  assert(versioned.parsed != nullptr);
-  if (versioned.parsed->next) list_change_min_epoch_.store(versioned.parsed->floor);
-  const Membership next = membership_from_metadata(server, versioned, key);
+void MembershipTracker::update_membership(Server& server, const VersionedMetadata& stored_metadata,
+                                          const Key& key) {
+  assert(stored_metadata.parsed != nullptr);
+  if (stored_metadata.parsed->next) list_change_fencing_floor_.store(stored_metadata.parsed->floor);
+  const Membership next = membership_from_metadata(server, stored_metadata, key);
   if (membership() == next) return;
   check_credentials_allow_lists(next, server, key);
   set_membership(next);
 }
 
 void MembershipTracker::set_membership(const Membership& next) {
-  const Membership& stored = seen_memberships_.find_or_add(
+  const Membership& stored_membership = seen_memberships_.find_or_add(
       [&](const Membership& candidate) { return candidate == next; }, next);
-  membership_.store(&stored, std::memory_order_release);
-  if (next.next != nullptr) last_list_change_.store(&stored);
+  membership_.store(&stored_membership, std::memory_order_release);
+  if (next.next != nullptr) last_list_change_.store(&stored_membership);
 }
 
 const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& server,
                                              const Key& key) {
-  if (const Routing* const matching = find_matching_list(list, server)) return *matching;
+  if (const Routing* const matching_list = find_matching_list(list, server)) return *matching_list;
   try {
-    const Routing& parsed = routing_cache_.routing(list.text);
-    if (parsed.text() == list.text) return parsed;
+    const Routing& parsed_list = routing_cache_.routing(list.text);
+    if (parsed_list.text() == list.text) return parsed_list;
   } catch (const InvalidServers&) {
     // Another application may have written the item. raise_unrecognized_metadata() below reports it
     // as unrecognized.
@@ -89,9 +91,9 @@ bool MembershipTracker::precedes(const StoredServerList& list, const Server& ser
 void MembershipTracker::report_list_change(const Server& server) {
   const Membership current = membership();
   if (current.next != nullptr || last_reported_list_.load() == current.list) return;
-  const Routing* const before = last_reported_list_.exchange(current.list);
-  if (before == current.list) return;
-  const std::string lists = fmt::format("{} > {}", before->text(), current.list->text());
+  const Routing* const previous_list = last_reported_list_.exchange(current.list);
+  if (previous_list == current.list) return;
+  const std::string lists = fmt::format("{} > {}", previous_list->text(), current.list->text());
   notify_observer(options_,
                   {.kind = EventKind::servers_moved, .server = server.name(), .detail = lists});
 }
@@ -145,19 +147,19 @@ void MembershipTracker::check_server_name(const Server& server, const ServerMeta
 }
 
 Membership MembershipTracker::membership_from_metadata(Server& server,
-                                                       const VersionedMetadata& versioned,
+                                                       const VersionedMetadata& stored_metadata,
                                                        const Key& key) {
-  const ServerMetadata& metadata = *versioned.parsed;
+  const ServerMetadata& metadata = *stored_metadata.parsed;
   check_server_name(server, metadata, key);
   // If the server never lost its metadata, only a server list change can have altered its list.
   const bool was_modified_without_reset =
-      server.restart_tracker().was_modified_without_reset(metadata.id, versioned.cas.id);
+      server.restart_tracker().was_modified_without_reset(metadata.id, stored_metadata.cas.id);
   if (metadata.next)
     return membership_during_change(server, metadata, was_modified_without_reset, key);
   const Membership current = membership();
   if (matches_list(current.list, metadata.list, server)) {
     const bool was_reverted =
-        current.next != nullptr && metadata.fencing_epoch > list_change_min_epoch_.load();
+        current.next != nullptr && metadata.fencing_epoch > list_change_fencing_floor_.load();
     return was_reverted ? Membership{current.list, nullptr} : current;
   }
   if (matches_list(current.next, metadata.list, server)) return {current.next, nullptr};
@@ -228,22 +230,22 @@ void MembershipTracker::check_credentials_allow_lists(const Membership& next, co
 
 void ListMismatchCache::raise(const SharedFailure& failure, const std::string& key) {
   {
-    auto shared = std::make_shared<const SharedFailure>(failure);
+    auto new_failure = std::make_shared<const SharedFailure>(failure);
     const MutexLock lock(atfork_mutex);
-    failure_.swap(shared);
+    failure_.swap(new_failure);
     cached_until_ = Clock::now() + std::chrono::seconds(1);
   }
   failure.raise(key);
 }
 
 void ListMismatchCache::raise_if_recent(const Server& server, const std::string& key) const {
-  std::shared_ptr<const SharedFailure> recent;
+  std::shared_ptr<const SharedFailure> cached_failure;
   {
     const MutexLock lock(atfork_mutex);
     if (!applies_to(server) || Clock::now() >= cached_until_) return;
-    recent = failure_;
+    cached_failure = failure_;
   }
-  recent->raise(key);
+  cached_failure->raise(key);
 }
 
 bool ListMismatchCache::has_mismatch(const Server& server) const {

@@ -20,15 +20,15 @@ namespace {
 using std::chrono::milliseconds;
 using std::chrono::seconds;
 
-constexpr seconds name_check_interval{1};
-constexpr seconds marker_lifetime{10};
+constexpr seconds hostname_check_interval{1};
+constexpr seconds placeholder_lifetime{10};
 // Identifies the placeholder metadata that blocks locking on a new server. Real metadata never has
 // this fencing epoch, because real epochs are timestamps in nanoseconds.
-constexpr std::uint64_t marker_fencing_epoch = 1;
+constexpr std::uint64_t placeholder_fencing_epoch = 1;
 
 /// The result of the background checks of a server's host name.
 struct HostnameState {
-  std::atomic<Clock::time_point> last_lookup{Clock::time_point::min()};
+  std::atomic<Clock::time_point> last_lookup_at{Clock::time_point::min()};
   /// Whether the name now points to a different server that other clients use.
   std::atomic<bool> points_to_other_active_server{false};
 };
@@ -42,11 +42,11 @@ struct SharedHostnameState {
 class HostnameCheck final : public Scheduler::Task {
  public:
   explicit HostnameCheck(Server& server)
-      : server_(server.address()),
+      : configured_address_(server.address()),
         options_(options_for_direct_connection(server)),
         state_(server.state<SharedHostnameState>().state),
-        known_metadata_id_(server.restart_tracker().id()),
-        address_in_use_{server.incarnations()->last().address, server_.port} {}
+        metadata_id_in_use_(server.restart_tracker().id()),
+        address_in_use_{server.incarnations()->last().address, configured_address_.port} {}
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
@@ -59,37 +59,39 @@ class HostnameCheck final : public Scheduler::Task {
 
  private:
   void check(milliseconds limit) {
-    const std::vector<std::string> addresses = resolve_cached(server_.host, limit).addresses;
+    const std::vector<std::string> addresses =
+        resolve_cached(configured_address_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), address_in_use_.host) != addresses.end())
       return;
-    Server new_server({addresses.front(), server_.port}, options_);
+    Server new_server({addresses.front(), configured_address_.port}, options_);
     const auto new_metadata = read_metadata(new_server, {}, limit).metadata;
-    if (metadata_id_of(new_metadata) == known_metadata_id_)
+    if (metadata_id_of(new_metadata) == metadata_id_in_use_)
       return;  // It is the same server at another address.
     Server old_server(address_in_use_, options_);
-    if (metadata_id_of(read_metadata(old_server, {}, limit).metadata) != known_metadata_id_) return;
+    if (metadata_id_of(read_metadata(old_server, {}, limit).metadata) != metadata_id_in_use_)
+      return;
     if (new_metadata &&
         !(new_metadata->parsed && is_repointed_hostname_marker(*new_metadata->parsed))) {
       state_->points_to_other_active_server.store(true);
       return;
     }
-    const auto make_marker = [&](const ClockReading&, std::int64_t created_at) {
-      ServerMetadata marker;
-      marker.id = random_bits();
-      marker.fencing_epoch = marker_fencing_epoch;
-      marker.created_at = created_at;
-      marker.list.text = address_in_use_.to_string();
-      return std::optional(marker);
+    const auto make_placeholder = [&](const ClockReading&, std::int64_t created_at) {
+      ServerMetadata placeholder;
+      placeholder.id = random_bits();
+      placeholder.fencing_epoch = placeholder_fencing_epoch;
+      placeholder.created_at = created_at;
+      placeholder.list.text = address_in_use_.to_string();
+      return std::optional(placeholder);
     };
-    (void)write_metadata(new_server, {}, make_marker,
+    (void)write_metadata(new_server, {}, make_placeholder,
                          new_metadata ? std::optional(new_metadata->cas) : std::nullopt,
-                         marker_lifetime);
+                         placeholder_lifetime);
   }
 
-  const ServerAddress server_;
+  const ServerAddress configured_address_;
   const ClientOptions options_;
   const std::shared_ptr<HostnameState> state_;
-  const std::uint64_t known_metadata_id_;
+  const std::uint64_t metadata_id_in_use_;
   const ServerAddress address_in_use_;
 };
 
@@ -106,9 +108,9 @@ class IncarnationCheck final : public Scheduler::Task {
   /// A refused connection proves that the process has exited, but its host may be shut down soon
   /// afterward, and a timeout proves nothing.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
-    const SeenIncarnations::Incarnations running = incarnations_->running();
-    for (auto incarnation = running.rbegin();
-         incarnation != running.rend() && !Scheduler::is_stopping(); ++incarnation) {
+    const SeenIncarnations::Incarnations running_incarnations = incarnations_->running();
+    for (auto incarnation = running_incarnations.rbegin();
+         incarnation != running_incarnations.rend() && !Scheduler::is_stopping(); ++incarnation) {
       if (has_exited(*incarnation)) incarnations_->note_exited(*incarnation);
     }
     return std::nullopt;
@@ -146,16 +148,16 @@ void check_incarnations_async(Server& server) noexcept try {
   // A server that is configured by IP address cannot have any other address.
   if (server.address().host == server.incarnations()->last().address) return;
   const auto now = Clock::now();
-  auto& task_holder = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
-  const auto* task = task_holder.find();
-  if (task == nullptr) task = &task_holder.get(std::make_shared<IncarnationCheck>(server));
+  auto& per_process_task = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
+  const auto* task = per_process_task.find();
+  if (task == nullptr) task = &per_process_task.get(std::make_shared<IncarnationCheck>(server));
   (void)server.check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
 } catch (const std::exception&) {
   // No thread or memory was available. The next call retries.
 }
 
 bool is_repointed_hostname_marker(const ServerMetadata& metadata) {
-  return metadata.fencing_epoch == marker_fencing_epoch && metadata.list.self.empty();
+  return metadata.fencing_epoch == placeholder_fencing_epoch && metadata.list.self.empty();
 }
 
 bool was_hostname_repointed(Server& server) {
@@ -163,16 +165,17 @@ bool was_hostname_repointed(Server& server) {
   HostnameState& state = *server.state<SharedHostnameState>().state;
   if (state.points_to_other_active_server.exchange(false)) return true;
   const auto now = Clock::now();
-  auto last = state.last_lookup.load();
+  auto last_lookup_at = state.last_lookup_at.load();
   // Skip the DNS lookup the first time that this server is used, because many processes exit soon
   // afterward and would not benefit from it.
-  const bool is_first_use = last == Clock::time_point::min();
-  if (!is_first_use && now < last + name_check_interval) return false;
-  if (!state.last_lookup.compare_exchange_strong(last, now) || is_first_use) return false;
+  const bool is_first_use = last_lookup_at == Clock::time_point::min();
+  if (!is_first_use && now < last_lookup_at + hostname_check_interval) return false;
+  if (!state.last_lookup_at.compare_exchange_strong(last_lookup_at, now) || is_first_use)
+    return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
     (void)server.check_scheduler().schedule(std::make_shared<HostnameCheck>(server),
-                                            {now, now + name_check_interval});
+                                            {now, now + hostname_check_interval});
   } catch (const std::exception&) {
     // No thread or memory was available. The next call retries.
   }

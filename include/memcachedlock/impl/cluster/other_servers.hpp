@@ -32,7 +32,7 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
 /// other servers that the client has used and tries again, because they may show a server list
 /// change that explains it.
 void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server& server,
-                                   const VersionedMetadata& versioned, const Key& key);
+                                   const VersionedMetadata& stored_metadata, const Key& key);
 /// Called when the server `unresponsive` fails to respond. Returns whether the other servers show
 /// that the server list has changed. Throws ServersDiffer.
 bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
@@ -43,8 +43,8 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
 /// updated last, so a client that sees the value there knows that the others have it too.
 ///
 /// Throws Unavailable if `target` does not respond. A failure of another server throws only if
-/// `require_all` is true.
+/// `require_all_servers` is true.
 void raise_longest_lease(MembershipTracker& membership_tracker, Server& target, const Key& key,
-                         std::chrono::milliseconds lease, bool require_all);
+                         std::chrono::milliseconds lease, bool require_all_servers);
 
 }  // namespace memcachedlock::detail

@@ -35,8 +35,8 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
 }
 
 void raise_max_lease_on(Server& server, const Key& key, std::chrono::milliseconds lease,
-                        std::optional<VersionedMetadata> versioned) {
-  update_metadata(server, key, std::move(versioned), [&](ServerMetadata& metadata) {
+                        std::optional<VersionedMetadata> stored_metadata) {
+  update_metadata(server, key, std::move(stored_metadata), [&](ServerMetadata& metadata) {
     metadata.max_lease = std::max(metadata.max_lease, lease);
   });
 }
@@ -60,20 +60,21 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* e
 std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key) {
   std::vector<PeerResponse> responses;
   responses.reserve(servers.size());
-  std::vector<PeerResponse*> contacted;
+  std::vector<PeerResponse*> pending_responses;
   for (Server* server : servers) {
     responses.push_back({server});
     try {
       // Check the circuit breaker on this thread. Whether a server is skipped depends on the
       // thread-local CallerScope, which the worker threads below do not have.
       server->throw_if_skipped(key.text());
-      contacted.push_back(&responses.back());
+      pending_responses.push_back(&responses.back());
     } catch (const Unavailable& error) {
       responses.back().error = error.what();
     }
   }
-  in_parallel(contacted, [&](PeerResponse* response) { read_peer_metadata(*response, key); });
-  for (const PeerResponse* response : contacted) {
+  in_parallel(pending_responses,
+              [&](PeerResponse* response) { read_peer_metadata(*response, key); });
+  for (const PeerResponse* response : pending_responses) {
     if (response->from->breaker().is_open_after_timeout())
       CallerScope::ensure_probe(*response->from);
   }
@@ -81,41 +82,41 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
 }
 
 void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server& server,
-                                   const VersionedMetadata& versioned, const Key& key) {
+                                   const VersionedMetadata& stored_metadata, const Key& key) {
   try {
-    membership_tracker.learn(server, versioned, key);
+    membership_tracker.update_membership(server, stored_metadata, key);
     return;
   } catch (const ServersDiffer&) {
-    const Membership before = membership_tracker.membership();
-    std::vector<Server*> others = other_servers(before, &server);
-    std::erase_if(others, [](Server* other) {
+    const Membership membership_before = membership_tracker.membership();
+    std::vector<Server*> peers = other_servers(membership_before, &server);
+    std::erase_if(peers, [](Server* other) {
       return !other->restart_tracker().has_seen_metadata() ||
              other->breaker().is_open_after_timeout();
     });
-    for (const PeerResponse& response : read_all_metadata(others, key)) {
+    for (const PeerResponse& response : read_all_metadata(peers, key)) {
       if (!is_confirmed(response.metadata)) continue;
       try {
-        membership_tracker.learn(*response.from, *response.metadata, key);
+        membership_tracker.update_membership(*response.from, *response.metadata, key);
       } catch (const Error&) {
         // A problem on this peer must not fail a request to a different server.
       }
-      if (membership_tracker.membership() != before) break;
+      if (membership_tracker.membership() != membership_before) break;
     }
   }
-  membership_tracker.learn(server, versioned, key);
+  membership_tracker.update_membership(server, stored_metadata, key);
 }
 
 bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
                         const Key& key) {
-  const Membership before = membership_tracker.membership();
-  std::vector<Server*> others = other_servers(before, &unresponsive);
-  std::erase_if(others, [](Server* other) { return other->breaker().is_open_after_timeout(); });
-  for (const PeerResponse& response : read_all_metadata(others, key)) {
+  const Membership membership_before = membership_tracker.membership();
+  std::vector<Server*> peers = other_servers(membership_before, &unresponsive);
+  std::erase_if(peers, [](Server* other) { return other->breaker().is_open_after_timeout(); });
+  for (const PeerResponse& response : read_all_metadata(peers, key)) {
     if (!is_confirmed(response.metadata)) continue;
     try {
       update_lists_consulting_peers(membership_tracker, *response.from, *response.metadata, key);
       membership_tracker.report_list_change(*response.from);
-      if (membership_tracker.membership() != before) return true;
+      if (membership_tracker.membership() != membership_before) return true;
     } catch (const ServersDiffer&) {
       throw;
     } catch (const ServerError&) {
@@ -126,30 +127,30 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
 }
 
 void raise_longest_lease(MembershipTracker& membership_tracker, Server& target, const Key& key,
-                         std::chrono::milliseconds lease, bool require_all) {
-  const auto throw_if_any_failed = [&](const std::vector<PeerResponse>& others) {
-    for (const PeerResponse& other : others) {
-      if (!require_all || other.error.empty()) continue;
+                         std::chrono::milliseconds lease, bool require_all_servers) {
+  const auto throw_if_any_failed = [&](const std::vector<PeerResponse>& peer_responses) {
+    for (const PeerResponse& peer : peer_responses) {
+      if (!require_all_servers || peer.error.empty()) continue;
       throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
                                     "servers must record it once, but {} does not respond ({})",
-                                    lease.count(), other.from->name(), other.error),
-                        key.text(), other.from->name());
+                                    lease.count(), peer.from->name(), peer.error),
+                        key.text(), peer.from->name());
     }
   };
   // Read all servers before writing to any, because clients assume that a lease recorded on one
   // server is recorded on all.
-  std::vector<PeerResponse> others =
+  std::vector<PeerResponse> peer_responses =
       read_all_metadata(other_servers(membership_tracker.membership(), &target), key);
-  throw_if_any_failed(others);
+  throw_if_any_failed(peer_responses);
   const auto target_metadata = read_metadata(target, key.text()).metadata;
-  in_parallel(others, [&](PeerResponse& other) {
+  in_parallel(peer_responses, [&](PeerResponse& peer) {
     try {
-      raise_max_lease_on(*other.from, key, lease, other.metadata);
+      raise_max_lease_on(*peer.from, key, lease, peer.metadata);
     } catch (const std::exception& error) {
-      other.error = error.what();
+      peer.error = error.what();
     }
   });
-  throw_if_any_failed(others);
+  throw_if_any_failed(peer_responses);
   raise_max_lease_on(target, key, lease, target_metadata);
 }
 

@@ -62,7 +62,7 @@ const Routing& RoutingCache::routing(std::string_view list) {
                     addresses.size(), text.size(), ServerMetadata::max_list_bytes));
   }
   const auto has_text = [&](const Routing& candidate) { return candidate.text() == text; };
-  if (const Routing* const known = routings_.find(has_text)) return *known;
+  if (const Routing* const cached_routing = routings_.find(has_text)) return *cached_routing;
   std::vector<Server*> servers;
   for (const ServerAddress& address : addresses) {
     servers.push_back(&servers_.find_or_add(has_address(address), address, options_));

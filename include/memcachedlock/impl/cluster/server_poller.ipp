@@ -33,8 +33,8 @@ Scheduler::Times next_probe_times(Server& server) {
 }
 
 bool is_in_server_lists(const Cluster& cluster, const Server& server) {
-  const auto listed = other_servers(cluster.membership(), nullptr);
-  return std::ranges::find(listed, &server) != listed.end();
+  const auto listed_servers = other_servers(cluster.membership(), nullptr);
+  return std::ranges::find(listed_servers, &server) != listed_servers.end();
 }
 
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
@@ -131,7 +131,7 @@ class RecoveryProbe final : public Scheduler::Task {
     return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;
   }
 
-  void note_caller_demand() noexcept {
+  void note_server_skipped() noexcept {
     keep_probing_until_.store(Clock::now() + std::chrono::seconds(5));
   }
 
@@ -143,8 +143,8 @@ class RecoveryProbe final : public Scheduler::Task {
 
 /// The background tasks that poll one server. Each is created on first use.
 struct PollTasks {
-  PerProcess<std::shared_ptr<ServerPoll>> regular;
-  PerProcess<std::shared_ptr<RestartPoll>> after_restart;
+  PerProcess<std::shared_ptr<ServerPoll>> periodic_poll;
+  PerProcess<std::shared_ptr<RestartPoll>> restart_poll;
   PerProcess<std::shared_ptr<RecoveryProbe>> recovery_probe;
 };
 
@@ -153,14 +153,14 @@ struct PollTasks {
 void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
                    milliseconds lease) noexcept {
   try {
-    auto& task_holder = server.state<PollTasks>().regular;
-    const auto* poll = task_holder.find();
-    const bool is_unused_server = poll == nullptr && !server.restart_tracker().has_seen_metadata();
+    auto& per_process_task = server.state<PollTasks>().periodic_poll;
+    const auto* poll = per_process_task.find();
+    const bool is_first_contact = poll == nullptr && !server.restart_tracker().has_seen_metadata();
     if (poll == nullptr)
-      poll = &task_holder.get(std::make_shared<ServerPoll>(cluster, server, lease));
+      poll = &per_process_task.get(std::make_shared<ServerPoll>(cluster, server, lease));
     server.acquire_scheduler().schedule(
         *poll,
-        poll_times_after(is_unused_server ? milliseconds(0) : poll_interval(*cluster, lease)));
+        poll_times_after(is_first_contact ? milliseconds(0) : poll_interval(*cluster, lease)));
   } catch (const std::exception&) {
     // No thread or memory was available. The next acquire retries.
   }
@@ -180,7 +180,7 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
                            Clock::time_point until) noexcept {
   try {
     const auto& poll =
-        server.state<PollTasks>().after_restart.get(std::make_shared<RestartPoll>(cluster, server));
+        server.state<PollTasks>().restart_poll.get(std::make_shared<RestartPoll>(cluster, server));
     poll->repeat_until(until);
     // Delay the poll by a random time, so that the clients do not all recreate the metadata at
     // once. That takes several connections, and only one client needs to do it.
@@ -198,7 +198,7 @@ void ProbingScope::start_probe(Server& server) const noexcept try {
 
   const auto& probe = server.state<PollTasks>().recovery_probe.get(
       std::make_shared<RecoveryProbe>(cluster_, server));
-  probe->note_caller_demand();
+  probe->note_server_skipped();
   server.acquire_scheduler().schedule(probe, next_probe_times(server));
 } catch (const std::exception&) {
   // Without a thread or memory for the probe, callers must contact the server themselves.
