@@ -26,8 +26,8 @@ class BackgroundOperation : public Operation {
   /// Returns whether a step would send no request to this server, normally because the server's
   /// circuit breaker is open (see RoutedLock::is_breaker_open()).
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
-  /// Constructs `ticket` if this operation must wait for earlier operations on the same key to
-  /// start first (see start_order.hpp).
+  /// Constructs `ticket` if operations on this key must start in the order in which they were
+  /// submitted. The ticket is this operation's place in that order (see start_order.hpp).
   virtual void take_start_ticket(std::optional<StartTicket>& /*ticket*/) const {}
   /// Called instead of the remaining steps when the process exits. May throw the same exceptions as
   /// step().

@@ -101,7 +101,8 @@ void AsyncDriver::abandon() noexcept {
   if (process_generation_ != process_generation() ||
       stepping_thread_.load() == std::this_thread::get_id())
     return;
-  // The operation may own this driver, so it is declared first and destroyed after the unlock.
+  // Destroying the operation may destroy this driver and its mutex. `operation` is therefore
+  // declared before `lock`, so that the mutex is unlocked first.
   std::unique_ptr<BackgroundOperation> operation;
   const EventBuffer event_buffer;
   const MutexLock lock(mutex_);

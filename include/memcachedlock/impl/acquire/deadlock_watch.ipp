@@ -47,10 +47,10 @@ DeadlockWatch::~DeadlockWatch() {
   }
 }
 
-/// Adds a lock that this thread holds, so that its waiters can find out which key this thread is
-/// waiting for. Those waiters look that key up with their own server list and key prefix, so the
-/// lock is added only if it uses the same list and prefix as the wanted key. Majority locks are
-/// skipped, because only fail-open locks break deadlocks, and they never wait for a majority lock.
+/// Adds a lock that this thread holds to those for which it publishes a wait edge. Other clients
+/// follow an edge using their own server list and key prefix, so the lock is added only if it has
+/// the same list and prefix as `wanted_lock_`. Majority locks are skipped, because only fail-open
+/// locks break deadlocks, and they never wait for a majority lock.
 void DeadlockWatch::add_held_lock(const std::shared_ptr<KeyLease>& lease) {
   const Cluster& cluster = *lease->spec().cluster;
   const bool is_same_namespace =
@@ -137,7 +137,8 @@ std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
     const auto own_acquisition_id =
         std::ranges::find_if(holders, [&](const auto& id) { return find_held_lock(id); });
     if (own_acquisition_id != holders.end()) {
-      // A thread that waits for its own lock is a usage error, which has a separate warning.
+      // An empty path means that this thread itself holds the lock that it is waiting for. That is
+      // a usage error, which has a separate warning (self_wait.hpp).
       if (path.empty()) break;
       path.push_back({std::move(lock), *own_acquisition_id});
       return path;
@@ -147,7 +148,8 @@ std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
     if (!waiting_holder) break;  // No holder is waiting, so the lock will eventually be released.
     PathStep path_step{std::exchange(lock, std::move(waiting_holder->second)),
                        std::move(waiting_holder->first)};
-    // This cycle does not include the calling thread, so the threads in it must break it.
+    // A repeated step means a cycle that does not include the calling thread. The threads in that
+    // cycle must break it themselves.
     if (std::ranges::find(path, path_step) != path.end()) break;
     path.push_back(std::move(path_step));
   }

@@ -57,10 +57,10 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_p
   try {
     return try_acquire_at_all_servers(join_policy, handed_over);
   } catch (const Unavailable&) {
-    // The server is unreachable, but the key may no longer be stored there. Refresh the server
-    // list, and retry if it has changed. Also retry if the refresh changes nothing but the list
-    // assigns the key to another server. In that case the client already had the new list when an
-    // outdated redirect sent this acquire to the unreachable server.
+    // The server is unreachable, but a server list change may have moved the key elsewhere. Refresh
+    // the list, and retry in two cases: the list has changed, or it is unchanged but assigns the
+    // key to another server. The second case arises when an outdated redirect sent this acquire to
+    // the unreachable server.
     Cluster& cluster = *lock_->cluster;
     const bool has_server_list_changed =
         cluster.refresh_membership(server(), lock_->key) || !lock_.is_server_list_unchanged();
@@ -136,8 +136,8 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
   // A named owner should have the same fencing token at both servers, so the token from the first
-  // server is sent to the second. The exception is a first server that no longer stores the key
-  // because the server list change is complete. Its token may belong to a holder whose lease has
+  // server is sent to the second. No token is sent if the server list change is already complete,
+  // because the first server is then obsolete and its token may belong to a holder whose lease has
   // expired.
   const FencingToken first_server_token = first_server_grant_->is_first_server_obsolete
                                               ? FencingToken{}

@@ -25,9 +25,9 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Returns whether a nested acquire may lock the key again after the enclosing call lost its lease.
-/// This requires that no application code has seen the lost lease, and that the application is not
-/// to blame for the loss. That is the case if the lease ended before its configured duration, or if
-/// the nested acquire had to wait because memcached was down, restarted or flushed.
+/// The lost lease must be unexposed, and the loss must not be the application's fault. The
+/// application is not at fault if the lease ended before its configured duration, or if the nested
+/// acquire had to wait because memcached was down, restarted or flushed.
 bool may_replace_lost_lease(const KeyLease& lost_lease, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost_lease.renewal_policy().is_unexposed()
                                     : lost_lease.has_lapsed_or_yielded();
@@ -134,8 +134,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 }
 
 KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& owner_lease) {
-  // Undoes the increment of the hold count. If the owner has released all its other holds
-  // meanwhile, ours is the last one, so the key must be released too.
+  // Removes the hold that was added to the ReentryTable for this acquire. If the owner has released
+  // all its other holds meanwhile, this was the last one, so the key is released too.
   const auto undo_reentry = [&] {
     if (ReentryTable::instance().leave(owner_, owner_lease, ReleaseMode::to_release))
       (void)release({&owner_lease, 1}, {.await = Await::never});
@@ -185,9 +185,9 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
-  // The lease is lost, or it prevents an earlier holder from restoring its lock after a restart or
-  // flush. If no application code has seen the lease, give it up so that this nested acquire can
-  // lock the key from scratch.
+  // The lease is lost (`admission` is empty), or it prevents an earlier holder from reclaiming the
+  // lock after a restart or flush. If the lease is unexposed, yield it so that this nested acquire
+  // can lock the key from scratch.
   if (!admission || is_blocked_by_restart) {
     if (owner_lease->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
@@ -212,9 +212,9 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
     for (auto owner_lease = register_lease(lease); owner_lease != lease;
          owner_lease = register_lease(lease)) {
       if (const Reentry reentry = share_lease(owner_lease); reentry != Reentry::entered) {
-        // Any result other than `none` means that the acquire must wait because of a restart or
-        // flush. Our own lease was just granted without such a wait, so the restart is new, and it
-        // has erased the other thread's lease.
+        // Any result other than `none` means that sharing `owner_lease` requires a wait because of
+        // a restart or flush. `lease` was just granted without such a wait, so `owner_lease` must
+        // predate the restart or flush, which has erased it.
         if (reentry != Reentry::none) owner_lease->mark_lost();
         continue;
       }

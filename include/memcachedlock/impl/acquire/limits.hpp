@@ -14,10 +14,9 @@ namespace memcachedlock::detail {
 /// unlimited.
 [[nodiscard]] std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec);
 
-/// Returns how much longer the restart guard (the wait for earlier leases to expire after a restart
-/// or flush) blocks this lock, or the maximum over the servers of a majority lock. Uses cached
-/// server metadata and sends no request. The short restart pause, in which only earlier holders may
-/// lock, is not included.
+/// Returns how much longer the restart guard blocks this lock. For a majority lock, returns the
+/// maximum over its servers. The restart pause is not included. Uses cached server metadata and
+/// sends no request.
 [[nodiscard]] std::chrono::milliseconds restart_guard_left(const RoutedLock& lock);
 
 /// Throws WouldDeadlock. Used when a callback in one of the library's background threads would have

@@ -34,22 +34,22 @@ struct WaitContext {
   /// The thread_label() of the thread that started the acquire. Set only for event loops, whose
   /// steps run in other threads.
   std::string thread_label;
+  /// The end of the last restart pause for which `deadline` was extended, so that no pause extends
+  /// it twice.
   Clock::time_point last_restart_pause_end = {};
   /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
   /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
   /// have expired during that wait.
   bool has_waited_for_server = false;
-  /// If non-null, failures caused by an outage are stored here instead of being reported. It is set
-  /// for calls that fall back to running one at a time within this process during an outage. While
-  /// such a call waits to run, it may still get the lock or be cancelled, so it is too early to
-  /// report an outcome.
+  /// If non-null, failures caused by an outage are stored here instead of being reported at once.
+  /// Set for calls that take turns to run unlocked during an outage. While such a call waits for
+  /// its turn, it may still get the lock or be cancelled, so its outcome is not yet known.
   std::vector<DeferredOutcome>* deferred = nullptr;
 
   /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
-  /// against the wait timeout. During that pause, only earlier holders may lock, to restore the
-  /// locks that a restart or flush erased. Returns whether the acquire should wait. A callback in
-  /// one of the library's background threads must not wait, because this process may need that
-  /// thread to restore its own locks.
+  /// against the wait timeout. Returns whether the acquire should wait for the pause to end. A
+  /// callback in one of the library's background threads must not wait, because this process may
+  /// need that thread to reclaim its own locks during the pause.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
     if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
     const auto new_pause_start = std::max(Clock::now(), last_restart_pause_end);

@@ -12,10 +12,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns when the owner acquired the newest lease that application code has seen. That lease
-/// cannot be given up, so older leases must be kept too. Otherwise another client could take the
-/// key of an older lease and wait for the newer one, while the owner waits to get the older key
-/// back, which is a deadlock.
+/// Returns when the owner acquired its newest exposed lease. Only leases acquired after that time
+/// may be yielded. If the owner yielded an older key A while it kept the exposed key B, another
+/// client could take A and wait for B while the owner waits to get A back, which is a deadlock.
 Clock::time_point newest_exposed_acquire_time(const OwnerId& owner) {
   auto newest_time = Clock::time_point::min();
   // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.

@@ -13,11 +13,10 @@
 
 namespace memcachedlock::detail {
 
-/// Prepares an owner's lease for use by the nested acquire `nested_spec`, and extends it if it is
-/// too short for that acquire. Returns false if the lease is lost. A failed extension also returns
-/// false if the lease is provisional (it started short, and no application code has seen it). For
-/// any other lease, a failed extension throws Unavailable or ServerError, and the lease keeps its
-/// old expiry.
+/// Prepares the owner's lease for reentry by a nested acquire with `nested_spec`, extending the
+/// lease if it is too short. Returns false if the lease is lost, or if it is provisional and the
+/// extension fails. If the extension of any other lease fails, throws Unavailable or ServerError,
+/// and the lease keeps its old expiry.
 [[nodiscard]] bool prepare_lease_for_reentry(const LockSpec& nested_spec,
                                              const std::shared_ptr<KeyLease>& lease);
 

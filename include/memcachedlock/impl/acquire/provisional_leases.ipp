@@ -55,9 +55,8 @@ bool prepare_lease_for_reentry(const LockSpec& nested_spec,
     throw;
   }
 
-  // Mark the lease as seen by the application only after the extension has succeeded. Later
-  // fail-open acquires assume that such a lease is long enough, and reenter it without sending a
-  // request.
+  // Mark the lease as exposed only after the extension has succeeded, because later fail-open
+  // acquires assume that an exposed lease is long enough, and reenter it without a request.
   policy.expose();
   return true;
 }
@@ -74,8 +73,8 @@ void extend_provisional_leases(std::span<const SharedSpec> wanted_locks, const W
   });
   for (const auto& lease : leases) lease->renewal_policy().use_full_length();
 
-  // An acquire with a wait timeout must not block on other servers, so it leaves the extension to
-  // the next background renewal.
+  // The leases may be on other servers, and a request to a slow one could exceed the wait timeout.
+  // An acquire that has a timeout therefore leaves the extension to the next background renewal.
   if (!leases.empty() && !wait.deadline) try_extend_to_full_length(leases);
 }
 

@@ -37,9 +37,9 @@ class ReentryTable {
   /// if the owner has none.
   struct EnterResult {
     std::shared_ptr<KeyLease> lease = {};
-    /// The owner had released the lock but kept the key reserved, so the caller must turn the
-    /// reservation back into a held lease with resume_reservation(). Until the caller calls put()
-    /// or abort_resume(), nobody else may resume or release it.
+    /// `lease` is a reservation, which the caller must turn back into a held lease with
+    /// resume_reservation(). No other thread may resume or release the reservation until that
+    /// function has called put() or abort_resume().
     bool is_reserved = false;
     /// Another thread of the owner is turning the reservation back into a held lease, so the caller
     /// should retry shortly.
@@ -59,8 +59,8 @@ class ReentryTable {
   /// Returns all leases that the owner has acquired and not yet released, including lost ones.
   /// Scans the whole table.
   std::vector<std::shared_ptr<KeyLease>> leases_of(const OwnerId& owner);
-  /// Whether every acquisition of the lease has been released and the lease is no longer in the
-  /// table, so the owner can never reenter it.
+  /// Whether the lease has no holds and is no longer in the table, so the owner can never reenter
+  /// it.
   bool is_unused_and_unregistered(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Registers a new or resumed lease with one hold and returns it. If another thread of the owner
   /// has acquired the lock meanwhile, adds the hold to that thread's lease and returns that one

@@ -33,14 +33,13 @@ void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// Like leases_acquired_by_thread(), but omits leases whose lock object has been moved, because
 /// another thread may own them now.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
-/// Returns the calling thread's leases that are still deliberately short. These are the provisional
-/// leases (those that started below their configured duration and that no application code has
-/// seen) that have not yet been switched to the full duration.
+/// Returns the calling thread's provisional leases that have not yet been switched to their full
+/// duration.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_provisional_leases();
 
-/// Prepares a helpful error message in case one of the thread's other leases expires while the
-/// thread waits for `wanted_lock`. If the wait has lasted for at least half the duration of a lease
-/// that is not renewed automatically, it is recorded on that lease as the likely cause of the loss.
+/// Records this wait as the likely cause in case the thread loses one of its other leases, so that
+/// the error message can explain the loss. Applies to each lease that is not renewed automatically,
+/// once `waited` has reached half of that lease's duration.
 void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.

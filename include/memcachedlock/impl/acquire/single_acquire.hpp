@@ -73,10 +73,9 @@ class SingleAcquire final : public KeyAcquire {
   NextAction try_acquire(HandedOverLock* handed_over);
   NextAction handle_result(JointAcquire::Result&& result);
 
-  /// Returns whether the acquire may wait behind other threads in the local queue. An acquire must
-  /// not do so if other threads or processes use the same owner. If one of them got the lock, this
-  /// acquire could proceed reentrantly, but it would be stuck behind threads that are waiting for
-  /// that owner to release the lock.
+  /// Returns whether the acquire may wait behind other threads in the local queue. It may not if
+  /// other threads or processes use the same owner. Once that owner got the lock, this acquire
+  /// should reenter it, but would be stuck behind threads that are waiting for the owner's release.
   [[nodiscard]] bool uses_local_queue() const;
   /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
   /// instead of sending a request.

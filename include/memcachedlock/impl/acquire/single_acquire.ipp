@@ -183,7 +183,7 @@ SingleAcquire::NextAction SingleAcquire::attempt(HandedOverLock* handed_over) {
 SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOverLock* handed_over) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
   // other threads of its process. Both checks are skipped if a multi-key lock has already sent this
-  // key's request, because contender_to_prefetch() made them before the request was sent.
+  // key's request, because contender_to_prefetch() has already checked both conditions.
   if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
@@ -296,10 +296,9 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   // because the threads behind this one may have a RestartGuard option that lets them lock sooner.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
-  // If the owner already holds this key, the acquire is nested, and it must extend the owner's
-  // enclosing leases so that they do not expire during the wait. ReentryTable::has() also finds an
-  // enclosing lease that has been given up, so the owner's other leases are still extended in that
-  // case.
+  // A nested acquire (one whose owner already holds this key) must extend the owner's outer leases
+  // so that they do not expire during the wait. The acquire still counts as nested after the outer
+  // lease on this key has been yielded, because that lease stays in the ReentryTable.
   const bool is_nested = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
   const bool will_wait = blocked_by_guard.is_restart_pause || !wait().has_deadline_passed();
   poll_at_ = blocked_by_guard.until;
@@ -315,9 +314,9 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
                                                                  : NextAction::wait;
   }
   if (!spec().is_replica) {
-    // The restart guard counts from when a client recreates the server's metadata, so schedule a
-    // background poll that does so. This is not needed for one server of a majority lock, because
-    // MajorityAcquire polls all three itself.
+    // The restart guard's timer starts only when a client recreates the server metadata, so
+    // schedule a background poll that recreates it. A replica of a majority lock does not need
+    // this, because MajorityAcquire polls all three servers itself.
     poll_restarted_server(spec().cluster, server(), blocked_by_guard.until);
     warn_of_restart_guard();
   }

@@ -12,6 +12,7 @@
 
 namespace memcachedlock::detail {
 
+/// What a failed attempt has learned about a contended lock, as input for the backoff.
 struct Contention {
   std::string holder;  ///< Identifies the holder. Changes when the holder or its lease changes.
   HoldStatistics hold;
@@ -22,8 +23,8 @@ struct Contention {
   bool local = false;
   /// Whether the waiter will be notified when it is granted the lock.
   bool can_be_notified = false;
-  /// The next poll must happen by this time, when a holder or waiter ahead of us may expire. Nobody
-  /// sends a notification for an expiry.
+  /// The time at which an entry ahead of this waiter may expire. The waiter must poll by then,
+  /// because nobody sends a notification for an expiry.
   Clock::time_point latest_poll_time = Clock::time_point::max();
 };
 

@@ -19,8 +19,8 @@
 namespace memcachedlock::detail {
 
 /// Returns how long a waiter may take to confirm that it got the lock before others consider it
-/// dead. The result has a lower bound, because the waiters behind it are declared dead after the
-/// same period, and need time to show that they are alive.
+/// dead. The same timeout applies to the waiters behind it, so it has a lower bound that leaves
+/// them enough time to update their entries and show that they are alive.
 [[nodiscard]] std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry);
 
 /// Records the holders and waiters in `record`, which was read just before `now`. Returns, for each
@@ -35,8 +35,8 @@ namespace memcachedlock::detail {
 /// observe_entries(). Returns true only once per holder, so that the caller warns only once.
 [[nodiscard]] bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time);
 
-/// Returns since when this process has been polling the lock without a long gap, which is taken as
-/// the start of the current period of contention.
+/// Returns when the current period of contention began, which is estimated as the time since which
+/// this process has polled the lock without a long gap.
 [[nodiscard]] Clock::time_point contended_since(const RoutedLock& lock) noexcept;
 
 /// Returns HOST:PID:THREAD of the most recently seen first holder, or an empty string if none is

@@ -24,9 +24,9 @@ namespace memcachedlock::detail {
 /// with the appends of other threads.
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
 
-/// Parses the lock values that a batch of `writes` has read back, for those keys that have many
-/// concurrent holders, and stores the result in Item::parsed. Each key's value is parsed only once,
-/// and all responses for that key share the result.
+/// Parses the records of hot keys in `found`, the responses to `writes`, and stores the result in
+/// Item::parsed. Each key's record is parsed only once, and all responses for that key share the
+/// result.
 void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found);
 
 /// Returns whether parse_hot_key_logs() has parsed the item and its log needs compaction.

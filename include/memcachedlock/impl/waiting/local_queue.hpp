@@ -7,7 +7,7 @@
 // queue entry. It does not join that queue while a thread of this process holds the lock. Every
 // release wakes the first waiter, which also polls (backoff.hpp). The other waiters sleep until
 // they are woken or their deadline passes. Timers stop while the machine is suspended, so one
-// waiter, the timekeeper, checks the clock once per second on behalf of all.
+// waiter checks the clock once per second and wakes any waiters that are overdue.
 //
 // A thread that wants an exclusive lock also joins the local queue while another thread's request
 // for that lock is in flight, so that the threads do not need one connection each. Acquires that
@@ -58,6 +58,7 @@ class LocalQueue {
   std::list<std::shared_ptr<Node>> waiters_ MCL_GUARDED_BY(mutex_);
   // When the first waiter may next poll memcached.
   Clock::time_point first_waiter_poll_at_ MCL_GUARDED_BY(mutex_){};
+  // Counts calls to wake(), so that a waiter notices one that arrives during its poll.
   unsigned wake_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The one sleeping waiter that checks the clock once per second on behalf of all waiters.
   const Node* clock_checking_waiter_ MCL_GUARDED_BY(mutex_) = nullptr;
@@ -103,9 +104,9 @@ class LocalQueue::Waiter {
   };
   /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at
   /// which the caller must call this function again (or earlier, if `wake` is invoked). Returns
-  /// nullopt when the sleep is over, because the waiter may poll, `limit` has passed, `stop` was
-  /// set, or the lock was handed over in `handoff`. No other member function may be called until
-  /// the sleep is over.
+  /// nullopt when the sleep is over, because the waiter may poll, `sleep.limit` has passed,
+  /// `sleep.should_end_now` is set, or the lock was handed over in `handoff`. No other member
+  /// function may be called until the sleep is over.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
   /// Why a waiter leaves the queue. If it has acquired the lock, the next waiter delays its poll,

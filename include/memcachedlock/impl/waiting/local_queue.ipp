@@ -181,9 +181,9 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
     return entries_to_remove;
   }
 
-  // If this waiter was the one that checks the clock once per second for all (the timekeeper), the
-  // last waiter takes over that role. The first waiter inherits this waiter's position in the queue
-  // in memcached, if it can use it.
+  // Pass on what the remaining waiters need. The last waiter takes over the once-per-second clock
+  // check if this waiter was doing it. The first waiter inherits the process's entry in the queue
+  // in memcached, if it can use that entry.
   if (queue_->clock_checking_waiter_ == node_.get()) {
     queue_->clock_checking_waiter_ = queue_->waiters_.back().get();
     queue_->clock_checking_waiter_->notify();
@@ -282,9 +282,8 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     node_->is_queued_in_memcached = sleep.is_queued_in_memcached;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
-    // One sleeping waiter, the timekeeper, checks the clock once per second for all. Take over that
-    // role if nobody has it, or if the current timekeeper is at the front of the queue and so is
-    // about to leave.
+    // One sleeping waiter checks the clock once per second for the whole queue. Take over that job
+    // if no waiter has it, or if the waiter that has it is at the front and so is about to leave.
     const bool takes_over_clock_checks =
         queue_->clock_checking_waiter_ == nullptr ||
         queue_->clock_checking_waiter_ == queue_->waiters_.front().get();

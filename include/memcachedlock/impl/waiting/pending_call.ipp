@@ -162,8 +162,8 @@ PendingCall::TurnRequest::~TurnRequest() {
   const MutexLock lock(call_.registration_.shard->mutex);
   Queue& queue = call_.registration_.queue->second;
   queue.turn_requests.erase(position_);
-  // Of the calls that are waiting to run, only the first sets a timer for when the running call's
-  // time is up. A different call may be first now, so wake it to let it set that timer.
+  // Only the first call that is waiting for a turn sets a timer for the end of the current turn. A
+  // different call may be first now, so wake it to let it set that timer.
   queue.wake_first_turn_waiter();
 }
 
@@ -173,8 +173,7 @@ std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::dura
   Queue& queue = call_.registration_.queue->second;
   const auto now = Clock::now();
   const bool is_turn_in_progress = queue.turn_holder != nullptr && now < queue.turn_ends_at;
-  // If this call is already the one that may run, a retry of the call proceeds without waiting
-  // again.
+  // A retry of the call that already has the turn proceeds without waiting again.
   if (is_turn_in_progress && queue.turn_holder == &call_.registration_.place->second)
     return std::nullopt;
   if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();

@@ -21,10 +21,9 @@ namespace memcachedlock::detail {
 /// its ticket until it finishes, starts to wait, or moves to another server. As many acquires may
 /// start concurrently as the key allows holders. Thread-safe.
 ///
-/// An acquire whose deadline has already passed (a "try", as in try_lock()) never waits, so it
-/// keeps its ticket for a full round trip. N such acquires in a row would take N round trips. So
-/// when one of them finishes, all those that are queued directly behind it start together, in any
-/// order.
+/// An acquire whose deadline has already passed, such as a try_lock(), never starts to wait, so it
+/// keeps its ticket for a full round trip. To keep N such acquires from taking N round trips, the
+/// end of one starts all such acquires that are queued directly behind it, in any order.
 class StartTicket {
  public:
   /// Queues the operation behind earlier operations on each of `keys` that is stored at
@@ -64,6 +63,7 @@ class StartTicket {
   const Capacity capacity_;
   SmallArray<KeyPosition> key_positions_;
   std::size_t joined_queue_count_ = 0;
+  // The number of keys whose queues have not yet admitted this ticket.
   std::atomic<std::size_t> awaited_admission_count_{0};
 };
 

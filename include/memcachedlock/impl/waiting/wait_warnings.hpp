@@ -7,9 +7,9 @@
 
 namespace memcachedlock::detail {
 
-/// Warns if `holder` has blocked a ZLock for several seconds. The process warns only once each time
-/// that a holder acquires the lock. Other lock types do not warn, because they may protect
-/// long-running jobs. Must be called after observe_entries().
+/// Warns if `holder` has blocked a ZLock for several seconds. The process warns only once per
+/// acquisition. Other lock types do not warn, because they may protect long-running jobs. Must be
+/// called after observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
 /// Warns if this process has waited a long time for a holder whose lease has now expired.

@@ -11,9 +11,9 @@
 
 namespace memcachedlock::detail {
 
-/// Lets a thread sleep until another thread wakes it. A wake() that comes first is remembered, so
-/// the next wait_until() returns immediately. In a child forked after construction, waits return
-/// early, because the threads that would call wake() do not exist there.
+/// Lets a thread sleep until another thread wakes it. If wake() is called while the thread is not
+/// sleeping, the next wait_until() returns immediately. In a child forked after construction, waits
+/// return early, because the threads that would call wake() do not exist there.
 class ThreadWaker : private NotificationSocket::Reader {
  public:
   void wake();
