@@ -63,8 +63,9 @@ class ClusterView {
   [[nodiscard]] const std::vector<ServerView>& server_views() const noexcept {
     return server_views_;
   }
-  /// Returns `list` in the form in which the server of `view` stores it. That form marks (as
-  /// `self`) the list entry that points to the storing server, which may be another name for it.
+  /// Returns `list` as the server of `view` should store it, with `self` set to that server's name
+  /// in the list. The name may be an alias of the address in `view`, and is empty if the server is
+  /// not in the list.
   [[nodiscard]] StoredServerList list_with_self_marked(const Routing& list,
                                                        const ServerView& view) const;
 

@@ -55,8 +55,8 @@ ClusterView::ClusterView(MembershipTracker& membership_tracker,
                          const std::vector<ServerAddress>& gone_servers) {
   for (const Routing* list : initial_lists) add_servers_of(*list, gone_servers);
   // Also add the servers that the metadata lists. That way, the current servers are found even if
-  // the only known server has been removed from the list, because a removed server stores the list
-  // that removed it.
+  // the only known server has been removed from the list, because a removed server still stores the
+  // new list of the change that removed it.
   // NOLINTNEXTLINE(modernize-loop-convert): add_servers_of() appends to the vector during the loop
   for (std::size_t index = 0; index < server_views_.size(); ++index) {
     if (server_views_[index].metadata() == nullptr) continue;

@@ -119,9 +119,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     result.most_connections =
         std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
-    // Item names have the form PREFIX + SCOPE^KEY, or PREFIX + KEY without a scope. No lock can be
-    // named PREFIX + "^doctor", because its scope would be empty, and a key that itself contains
-    // '^' is hashed.
+    // Choose an item name that no lock uses. Item names have the form PREFIX + SCOPE^KEY, or PREFIX
+    // + KEY without a scope. No lock can be named PREFIX + "^doctor", because its scope would be
+    // empty, and a key that itself contains '^' is hashed.
     const Key unused_key = *Key::from_item(prefix, prefix + "^doctor");
     measure_round_trips(server, unused_key, rounds, result);
     const auto metadata = server.read(unused_key).metadata;

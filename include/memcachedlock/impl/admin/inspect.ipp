@@ -186,8 +186,8 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
       return record->holds(entry.acquisition_id) && should_remove(entry);
     });
     if (holder == record->entries.end()) break;
-    // The removal fails if the holder has renewed its lease in the meantime, so read the record
-    // again.
+    // The removal fails if the holder has renewed its lease since the read. Retry with a fresh
+    // record in that case.
     if (!detail::remove_foreign_entry(server, key, holder->acquisition_id, holder->count)) continue;
     holder_labels.push_back(holder_label(*holder));
     tries = 0;

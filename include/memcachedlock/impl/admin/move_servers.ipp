@@ -74,9 +74,9 @@ class MoveCoordinator {
         write_initial_list(cluster_view, new_list_, membership_tracker_.options());
         return Moved::moved;
       case MoveState::Step::revert:
-        // A server that was restarted or flushed may have been the only one that had already
-        // switched to the other list. Locks may then be held under that list only, so wait for
-        // their leases to expire before reverting.
+        // Before it was restarted or flushed, a server may have been the only one to complete the
+        // change that is being reverted. It may then have granted locks under that change's new
+        // list alone, so wait for their leases to expire first.
         if (state.was_restarted_or_flushed && !std::exchange(has_waited_to_revert_, true)) {
           wait_for(options_.wait.value_or(std::max(state.longest_lease, restart_window)));
           return {};
@@ -112,6 +112,7 @@ class MoveCoordinator {
   void wait_for(milliseconds duration) const {
     constexpr milliseconds min_wait{2'000};
     duration = std::max(duration, min_wait);
+    // Add 1% to allow for clock drift.
     const auto deadline = Clock::now() + duration + duration / 100;
     std::condition_variable_any never_notified;
     detail::Mutex mutex;

@@ -130,8 +130,8 @@ void add_server_to_state(MoveState& state, const ServerView& view, const Routing
 
   // Metadata that a client recreates after a restart or flush starts out unconfirmed. During a
   // change, it also gets a fencing epoch above ServerMetadata::floor, and that epoch is copied to
-  // the other servers. Such an epoch on any server therefore shows that one of them lost its
-  // metadata.
+  // the other servers. An epoch above the floor on any server therefore shows that some server lost
+  // its metadata.
   const bool was_metadata_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
   state.was_restarted_or_flushed =
@@ -144,7 +144,8 @@ struct StoredListSummary {
   const Routing* old_list = nullptr;
   /// The servers that store only the new list.
   std::vector<const Server*> servers_with_new_list;
-  /// The lists stored on removed servers. A removed server stores the list that no longer has it.
+  /// The lists stored on servers that a server list change has removed. Each such server stores the
+  /// new list of that change.
   std::set<std::string> lists_of_removed_servers;
   /// Whether all servers of the new list store only that list, and no other list is in use.
   bool is_change_complete = true;
@@ -260,8 +261,9 @@ void check_gone_servers(const MembershipTracker& membership_tracker,
 }
 
 MoveState::Step next_step(const StoredListSummary& summary, const Routing& new_list) {
-  // Ignore servers that are in neither list. An earlier change to the same list removed them, so
-  // they say nothing about this one.
+  // The finish step has begun if some server stores only the new list. Ignore servers that are in
+  // neither the old nor the new list, because they received the new list from an earlier change
+  // that removed them.
   const bool has_finish_step_begun =
       std::ranges::any_of(summary.servers_with_new_list, [&](const Server* server) {
         return summary.old_list == nullptr || has_server(new_list, *server) ||

@@ -75,8 +75,9 @@ bool MoveSteps::begin() {
 
   // If another coordinator has already written both lists to all servers, keep its fencing floor.
   // That coordinator may still be waiting for old leases to expire, and a changed floor would make
-  // it start over. The exception is an added server whose restart guard must be removed, which is
-  // safe only if every coordinator does start over.
+  // it start over. The exception is when an added server still has a restart guard. Removing the
+  // guard is safe only if every coordinator restarts its wait, so a new floor is written in that
+  // case.
   const std::uint64_t existing_floor = stored_fencing_floor(views.front());
   const bool has_change_begun =
       existing_floor != 0 && std::ranges::all_of(views, [&](const auto* view) {
@@ -86,8 +87,9 @@ bool MoveSteps::begin() {
     floor_ = existing_floor;
   } else {
     // Raise the fencing epochs before writing the lists. A client that recreates a restarted
-    // server's metadata uses the highest epoch of the other servers plus 2. With all epochs at
-    // `floor_ - 1`, the result is above the floor even if no server stores the floor yet.
+    // server's metadata uses the highest epoch of the other servers plus 2. With all epochs raised
+    // to one below the floor, that client's epoch is above the floor even if no server stores the
+    // floor yet.
     if (!raise_fencing_epochs(views, floor_ - 1) || !write_both_lists(views)) return false;
     if (added_server_has_restart_guard(views)) return false;  // The next begin() removes it.
   }
@@ -142,9 +144,9 @@ bool MoveSteps::revert() {
     if (view->stores_only_list(new_list_) || has_nothing_to_revert) continue;
 
     // If this server stores only the list that the unfinished change leads to, locks may be held
-    // under that list alone, so reverting is unsafe. Either another coordinator is finishing that
-    // change, or a client is recreating the metadata. Return false so that the caller reads all
-    // servers again and finds out which.
+    // under that list alone, so reverting is unsafe. The cause is either another coordinator that
+    // is finishing the change, or a client that is recreating the metadata. Return false, so that
+    // the caller reads all servers again and determines the cause.
     if (view->metadata() != nullptr && !view->metadata()->next) return false;
     // Use a fencing epoch above all tokens that were issued during the change.
     write_new_list(*view, std::min(floor_ + 1, ServerMetadata::max_fencing_epoch));
@@ -194,8 +196,8 @@ std::uint64_t MoveSteps::compute_fencing_floor(const std::vector<ServerView*>& v
   }
 
   // The fencing epoch of a server that is permanently down, or was restarted or flushed, cannot be
-  // read. Epochs are derived from the time, so it cannot have exceeded that server's clock, so use
-  // the current time plus a margin as an upper bound.
+  // read. Epochs are timestamps, so the current time is an upper bound for the missing epoch. Pad
+  // that time for the clock's resolution, or for clock skew if it is read from a different server.
   constexpr std::chrono::seconds max_clock_skew{10};
   constexpr std::chrono::seconds clock_resolution{1};
   const bool is_any_server_gone =
@@ -256,10 +258,11 @@ bool MoveSteps::write_both_lists(const std::vector<ServerView*>& views) const {
     throw_if_stopped(stop_);
 
     const bool is_added_server = !has_server(*old_list_, *view.server);
-    // A server that has never been used has no earlier leases, unless the change has already begun.
+    // An added server without metadata has never granted a lock. That inference holds only before
+    // the change begins, because afterward the server may have granted locks and then restarted.
     const bool is_never_used = is_added_server && view.metadata() == nullptr && !has_change_begun;
     // An added server needs no restart guard (the wait for leases lost in a restart), because any
-    // lock that it lost is also held on a server of the old list. Those leases expire before the
+    // lock that it lost is also held on a server of the old list. The lost leases expire before the
     // change completes, because writing a new fencing floor makes every coordinator start its wait
     // over.
     const bool needs_no_restart_guard =

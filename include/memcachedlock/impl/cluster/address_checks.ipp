@@ -79,8 +79,8 @@ void check_single_server(const std::vector<std::string>& addresses,
                          SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   IdsByAddress previous_ids;
-  // Report a difference only if two consecutive rounds agree, because a single server may create or
-  // lose its metadata between two reads.
+  // Different metadata ids indicate different servers. Throw only if two consecutive rounds read
+  // the same ids, because a single server may create or lose its metadata between two reads.
   for (int tries = 0; tries < 4; ++tries) {
     const IdsByAddress current_ids = read_metadata_ids(addresses, server, key);
     const auto differing_entry =
@@ -134,8 +134,8 @@ bool block_grants_and_check_expired(Server& server, VersionedMetadata stored_met
       return false;
     stored_metadata = *written_metadata;
   } else if (marker && marker->subject == stored_metadata.cas.id) {
-    // A waiter that is told by UDP that it has the lock may hold it for 2 s without contacting the
-    // server, so wait at least 2 s.
+    // Wait at least for the confirmation grace, because a waiter that is notified of its grant may
+    // hold the lock for that long without contacting the server.
     constexpr std::chrono::milliseconds max_confirmation_grace{2'000};
     return time_unconfirmed >=
            with_clock_drift(std::max(stored_metadata.parsed->max_lease, max_confirmation_grace));
@@ -201,6 +201,8 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
   std::vector<std::unique_ptr<Server>> probes;
   IdHistory incarnations;
   IdHistory metadata_ids;
+  // A changed id may mean either a restart or a second server. Open more connections in that case,
+  // because only a second server makes an earlier id reappear.
   const auto has_enough_probes = [&] {
     if (incarnations.has_changed() || metadata_ids.has_changed())
       return probes.size() >= 2 * max_probes;
@@ -256,8 +258,8 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   for (const PeerResponse& response : responses) {
     ServerMetadata metadata = *response.metadata->parsed;
     metadata.list.self = response.from->name();
-    // The keys move to a different server, so the fencing epoch must rise to keep their tokens
-    // increasing.
+    // Correcting the name assigns this server keys that another server stored before, so the
+    // fencing epoch must rise to keep their tokens increasing.
     metadata.fencing_epoch = std::min(highest_epoch + 2, ServerMetadata::max_fencing_epoch);
     (void)replace_metadata(*response.from, key.text(), metadata, response.metadata->cas);
   }

@@ -40,8 +40,8 @@ using std::chrono::milliseconds;
 
 /// A summary of the metadata that the other servers store.
 struct PeerSurvey {
-  // The metadata to copy the server lists from. During a server list change the servers may differ,
-  // and this is the metadata of the one on which the change has progressed furthest.
+  // The metadata to copy the server lists from, or null if no other server is initialized. During a
+  // server list change, it comes from the server on which the change has progressed furthest.
   std::shared_ptr<const ServerMetadata> most_advanced_metadata;
   // The responses of the servers that are fully initialized (their metadata is confirmed).
   std::vector<PeerResponse> confirmed_peers;
@@ -63,9 +63,9 @@ bool is_later_list_change_stage(const ServerMetadata& candidate, const ServerMet
   return other.next && other.next->text == candidate.list.text;
 }
 
-/// Reads the metadata of `servers`, skipping those that were recently unresponsive. If no other
-/// server stores a list, tries the skipped ones too, because they may have recovered and no lock
-/// can be granted without them.
+/// Reads the metadata of `servers`, skipping those that were recently unresponsive. If none of the
+/// servers that were read stores a list, reads the skipped ones too, because they may have
+/// recovered, and initialization cannot continue without their response.
 std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> unresponsive_servers;
   std::erase_if(servers, [&](Server* server) {
@@ -152,7 +152,7 @@ void copy_lists(ServerMetadata& metadata, const PeerSurvey& survey, const Server
 }
 
 /// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
-/// this server loses its metadata or fails permanently.
+/// the server that is being initialized loses its metadata or fails permanently.
 void share_fencing_epoch(const PeerSurvey& survey, std::uint64_t fencing_epoch, const Key& key) {
   in_parallel(survey.confirmed_peers, [&](const PeerResponse& other) {
     try {
@@ -309,7 +309,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
 /// Recreates the metadata of the server `here` with the list that the other servers store, as
 /// summarized in `first`. The client's own list cannot be used, because it may predate a server
 /// list change. The new metadata is unconfirmed, so the server grants no locks yet. `incarnation`
-/// identifies the run of memcached that `here` had before the other servers were read.
+/// is the server's incarnation as read before that survey, and is used to detect another restart.
 Snapshot restore_metadata(Server& here, const PeerSurvey& first, std::uint64_t incarnation,
                           const Key& key, milliseconds lease) {
   const auto set_lists = [&](ServerMetadata& metadata, const ClockReading& reading) {
@@ -337,9 +337,9 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
 
   // This server's fencing epoch (the high-order part of its tokens) must be at least as high as
   // those of the other servers. Store it on this server before copying it to the others, because
-  // they start using it immediately and may then restart. If their epoch already equals this
-  // server's, another client is copying it, and raising it again would undo that work (PROTOCOL.md,
-  // "Rules of fencing tokens").
+  // they start using it immediately and may then restart. An equal epoch is left alone, because it
+  // means that a concurrent client is already copying this server's epoch to the others, and a
+  // higher one would have to be copied again (PROTOCOL.md, "Rules of fencing tokens").
   if (metadata.fencing_epoch < second.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
     metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
@@ -373,9 +373,9 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
     if (!unresponsive_servers.empty())
       raise_cannot_initialize_list(list, *unresponsive_servers.front(), first_survey.error, key);
 
-    // Let only one thread initialize the list, by running the work under the FirstContact of the
-    // list's first server, which makes the other threads wait. Otherwise threads whose keys are
-    // stored on different servers would each check all servers.
+    // Let only one thread initialize the list while the others wait. All threads synchronize on the
+    // FirstContact of the list's first server rather than that of `target`, because threads with
+    // different targets would otherwise each initialize all servers.
     list.servers().front()->first_contact().run(
         key.text(), [&] { initialize_all_servers(membership_tracker, key, lease); });
     return;
@@ -390,19 +390,18 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   if (metadata == nullptr || metadata->confirmed) return;
   membership_tracker.check_server_name(target, *metadata, key);
 
-  // If a server list change has reached only some servers, the client may have fallen back to the
-  // old list. This server's metadata still gets both lists, so the servers of both must learn its
-  // fencing epoch.
+  // If a server list change has reached only some servers, this client's membership may contain
+  // only the old list. Add the new list for the next survey, because `target` will store both
+  // lists, and its fencing epoch must be copied to the servers of both.
   Membership membership = membership_tracker.membership();
   if (membership.next == nullptr && first_survey.most_advanced_metadata->next)
     membership.next =
         &membership_tracker.routing_of(*first_survey.most_advanced_metadata->next, target, key);
 
   // Read the other servers again, because an entire server list change may have completed since the
-  // first read. Now that this server's metadata exists, no change can be missed. The process that
-  // runs a change will either find and update this metadata, or has already updated the servers
-  // that are read here. If none of them has a list, the metadata stays unconfirmed and the caller
-  // retries.
+  // first read. Now that `target` has metadata, no change can be missed. A coordinator will either
+  // find and update that metadata, or has already updated the servers that this survey reads. If
+  // none of those servers has a list, the metadata stays unconfirmed and the caller retries.
   const PeerSurvey second_survey = survey_other_servers(membership_tracker, membership, target,
                                                         metadata->id, key, unresponsive_servers);
   if (second_survey.most_advanced_metadata)

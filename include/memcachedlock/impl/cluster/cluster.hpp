@@ -34,8 +34,9 @@ namespace memcachedlock::detail {
 /// Each server stores the server list in its metadata. A client writes its lock entry to the server
 /// that its own list assigns to the key, and reads the metadata in the same round trip. The lock
 /// counts as acquired only if it is held on every server to which the lists in the metadata assign
-/// the key. Because the write precedes the read, the lease began before any later change to the
-/// metadata. PROTOCOL.md, "Rules of the server list", explains why that is sufficient.
+/// the key. The entry is written before the metadata is read, so if the read shows no server list
+/// change, the lease began before that change reached the server. PROTOCOL.md, "Rules of the server
+/// list", explains why that is sufficient.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -45,7 +46,8 @@ class Cluster {
   [[nodiscard]] static Cluster& of(const MemcachedClient& client);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
-  /// Identifies the server list in tables that all clients of the process share.
+  /// Returns a name derived from the configured server list. Process-wide tables use it to tell
+  /// clients with different lists apart.
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
   [[nodiscard]] std::size_t name_hash() const noexcept { return name_hash_; }
   /// Returns the server that stores the key according to the current list. During a server list
@@ -83,8 +85,8 @@ class Cluster {
              const Key& key);
   /// Called when the server `unresponsive` fails to respond. Checks on the other servers, at most
   /// once per second, whether the server list has changed, and returns true if so. Throws
-  /// ServersDiffer on a mismatch, even between two checks, so that a wrong list is not mistaken for
-  /// an outage.
+  /// ServersDiffer if they store a conflicting list, so that a misconfigured client does not report
+  /// an outage. Calls between two checks throw the cached error.
   bool refresh_membership(const Server& unresponsive, const Key& key);
 
   /// Returns the object that tracks which server lists this client uses. The three functions below

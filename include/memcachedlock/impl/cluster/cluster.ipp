@@ -33,7 +33,8 @@ using std::chrono::milliseconds;
 
 constexpr std::size_t max_name_length = 100;
 
-/// The client's server lists that matched a server's metadata at the last check.
+/// Per-server cache of the Membership that last matched the server's metadata. While the client
+/// still uses that Membership, acquires need not compare the server lists again.
 struct VerifiedMembership {
   std::atomic<const Membership*> membership{nullptr};
 };
@@ -77,8 +78,8 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
   try {
     if (!metadata) metadata = reconcile_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
-    // A client with stale DNS entries may have stored two servers under each other's names. Repair
-    // that if it is the only mismatch.
+    // A client with stale DNS entries may have stored two servers under each other's names. Correct
+    // the names in their metadata if nothing else differs from this client's list.
     if (!repair_swapped_names(membership_tracker_, error, key)) throw;
     metadata = reconcile_metadata(server, key, {}, lease);
   }
@@ -96,9 +97,9 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
   const bool has_read_metadata = snapshot.metadata || snapshot.includes_metadata;
   Snapshot latest_snapshot = has_read_metadata ? snapshot : read_metadata(server, key.text());
 
-  // Each iteration either accepts the metadata, or corrects one thing and reads it again.
-  // Corrections and lost races need fewer iterations than this limit, so reaching it means that the
-  // server is dropping writes.
+  // Each iteration either accepts the metadata, or corrects one thing and reads it again. The limit
+  // leaves room for all corrections and for conflicts with concurrent clients, so reaching it means
+  // that the server is dropping writes.
   constexpr int max_iterations = 16;
   for (int iteration = 0; iteration < max_iterations; ++iteration) {
     if (latest_snapshot.metadata && latest_snapshot.metadata->cas.id == 0)
@@ -115,8 +116,9 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
       continue;
     }
 
-    // A restart never brings back an old metadata id, so this address must point to two servers,
-    // and both could grant the same key (PROTOCOL.md, "One server list").
+    // Detect old metadata that reappears after it was replaced. A restart never brings back an old
+    // metadata id, so the address must then lead to two servers, which could both grant the same
+    // key (PROTOCOL.md, "One server list").
     auto metadata = latest_snapshot.metadata->parsed;
     if (tracker.is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
       raise_metadata_reappeared(membership_tracker_, server, *metadata, key);
@@ -184,9 +186,9 @@ std::optional<milliseconds> Cluster::update_restart_tracker(Server& server, cons
   };
 
   // A new metadata id usually means a restart or flush, but it may also be a second server behind
-  // the same name, so check the addresses. Then record this client's longest lease on the server.
-  // The client that created the metadata may not have known that lease, and other clients must wait
-  // for it to expire.
+  // the same name, so check the addresses. Then store on the server the longest lease that this
+  // client knows from before the restart. The creator of the new metadata may not have known of
+  // that lease, and all clients must wait for it to expire.
   const auto check_new_metadata_id = [&] {
     check_addresses(membership_tracker_, server, key);
     if (const milliseconds max_lease_before_restart = tracker.longest_lease();
@@ -230,8 +232,8 @@ Admission Cluster::apply_restart_guard(Server& server, const Key& key, milliseco
   if (admission.is_admitted || lease <= options_.restart_window) return admission;
 
   // The remaining wait assumes that the restart erased a lease as long as this acquire's own. The
-  // item `^earlier` records the longest lease that was actually in use before the restart, which
-  // may shorten the wait.
+  // marker `PREFIX^earlier` records the longest lease that was actually in use before the restart,
+  // which may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
   const auto max_lease_before_restart = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), max_lease_before_restart)

@@ -95,8 +95,8 @@ class MembershipTracker {
   /// mutex.
   void report_list_change(const Server& server);
   /// Throws ServersDiffer and stores it in the ListMismatchCache, so that other keys fail too for
-  /// one second. `theirs` holds the server's lists if they caused the mismatch, and is otherwise
-  /// empty.
+  /// one second. `theirs` becomes ServersDiffer::theirs(). Pass the lists that the server stores,
+  /// or an empty string if the error is not about them.
   [[noreturn]] void raise_servers_differ(
       const Server& server, const std::string& theirs, const std::string& message, const Key& key,
       SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
@@ -128,9 +128,9 @@ class MembershipTracker {
   GrowOnlyList<Membership> seen_memberships_;
   std::atomic<const Membership*> membership_{nullptr};
   std::atomic<const Membership*> last_list_change_{nullptr};
-  /// The minimum fencing epoch that the last server list change set for keys that move to another
-  /// server (ServerMetadata::floor). It is used to detect that the change was reverted, in which
-  /// case a server stores only the old list but has a higher epoch than this.
+  /// The lowest fencing epoch that the last server list change allows on its new servers
+  /// (ServerMetadata::floor). A server that stores only the old list either has not been reached by
+  /// the change yet, or the change was reverted. An epoch above this value indicates a revert.
   std::atomic<std::uint64_t> list_change_fencing_floor_{0};
   // The list that was last reported to the observer, or initially the configured list.
   std::atomic<const Routing*> last_reported_list_{nullptr};

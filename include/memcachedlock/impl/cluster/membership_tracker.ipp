@@ -151,7 +151,9 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
                                                        const Key& key) {
   const ServerMetadata& metadata = *stored_metadata.parsed;
   check_server_name(server, metadata, key);
-  // If the server never lost its metadata, only a server list change can have altered its list.
+  // Metadata that was modified but kept its id was not recreated after a restart or flush. If it
+  // now has an unknown list, a server list change must have written it, so this client can adopt
+  // that list.
   const bool was_modified_without_reset =
       server.restart_tracker().was_modified_without_reset(metadata.id, stored_metadata.cas.id);
   if (metadata.next)

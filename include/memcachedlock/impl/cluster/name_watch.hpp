@@ -7,8 +7,8 @@
 namespace memcachedlock::detail {
 
 /// Returns true if the host name now points to a different server that other clients already use,
-/// so that this client must switch to it. Each detection is reported to only one call. Must be
-/// called on every use of a server.
+/// so that this client must switch to it. Only one call returns true for each detected change. Must
+/// be called on every use of a server.
 ///
 /// A name may be repointed while the old server is still running. Existing clients then keep their
 /// connections to the old server while new clients connect to the new one, and both could grant the

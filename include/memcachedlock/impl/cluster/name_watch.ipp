@@ -104,9 +104,9 @@ class IncarnationCheck final : public Scheduler::Task {
         port_(server.address().port),
         options_(options_for_direct_connection(server)) {}
 
-  /// Checks the most recently seen memcached process first, because that check is the most urgent.
-  /// A refused connection proves that the process has exited, but its host may be shut down soon
-  /// afterward, and a timeout proves nothing.
+  /// Checks the most recently seen memcached process first, because the chance to prove its exit
+  /// may pass soon. While its host is up, a refused connection is proof. Once the host is shut
+  /// down, connections time out, which proves nothing.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations running_incarnations = incarnations_->running();
     for (auto incarnation = running_incarnations.rbegin();

@@ -28,9 +28,9 @@ struct PeerResponse {
 /// timeout, opens that server's circuit breaker for 5 s.
 std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key);
 
-/// Updates the client's server lists from the metadata of `server`. On a mismatch, consults the
-/// other servers that the client has used and tries again, because they may show a server list
-/// change that explains it.
+/// Updates the client's server lists from the metadata of `server`. If that metadata conflicts with
+/// the client's lists, the client may have missed a server list change. The function then looks for
+/// one on the other servers that the client has used, and compares the lists again.
 void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server& server,
                                    const VersionedMetadata& stored_metadata, const Key& key);
 /// Called when the server `unresponsive` fails to respond. Returns whether the other servers show

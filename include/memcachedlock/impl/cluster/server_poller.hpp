@@ -27,7 +27,7 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
                            Clock::time_point until = {}) noexcept;
 
 /// A CallerScope that starts a background recovery check (a probe) for each server whose circuit
-/// breaker is open. One request to an unresponsive server is always in flight, so callers can use
+/// breaker is open. The probe keeps sending requests to the unresponsive server, so callers can use
 /// the server again as soon as it responds.
 class ProbingScope final : public CallerScope {
  public:

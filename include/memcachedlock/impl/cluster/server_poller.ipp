@@ -116,13 +116,13 @@ class RecoveryProbe final : public Scheduler::Task {
       breaker.note_probe(began, Clock::now());
     }
 
-    // Normally, probe until the server recovers. In the two cases below, stop unless a caller has
-    // skipped this server in the last 5 s.
+    // Normally, probe until the server recovers. In two cases, probe only on demand, which means
+    // for 5 s after the open circuit breaker last made a caller skip this server.
     //
-    // If the server is no longer in use (for example, no MemcachedClient is left), probing must
-    // end, because each running probe holds a reference to the cluster and overlapping probes could
-    // keep it alive forever. If each probe repeats expensive work, such as a failing TLS handshake,
-    // probing without demand is wasteful.
+    // The first is a server that is no longer in use, for example because no MemcachedClient is
+    // left. Each running probe holds a reference to the cluster, so overlapping probes could keep
+    // it alive forever. The second is a failure that is expensive to repeat, such as a failing TLS
+    // handshake.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use =
         cluster->client_object_count > 0 && is_in_server_lists(*cluster, server_);
@@ -183,7 +183,7 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
         server.state<PollTasks>().restart_poll.get(std::make_shared<RestartPoll>(cluster, server));
     poll->repeat_until(until);
     // Delay the poll by a random time, so that the clients do not all recreate the metadata at
-    // once. That takes several connections, and only one client needs to do it.
+    // once. Recreating it opens several connections, and only one client needs to do so.
     const milliseconds delay = random_time_below(shortest_poll_interval);
     server.acquire_scheduler().schedule(poll, poll_times_after(delay));
   } catch (const std::exception&) {
