@@ -90,17 +90,17 @@ void Descriptor::wait(short events, Clock::time_point deadline) const {
                     "that no firewall drops its packets");
     pollfd poll_entry{fd_, events, 0};
     const auto poll_timeout = std::min<std::chrono::milliseconds>(remaining, max_sleep);
-    const int ready = poll(&poll_entry, 1, static_cast<int>(poll_timeout.count()));
-    if (ready > 0) return;
-    if (ready < 0 && errno != EINTR) raise_errno(errno);
+    const int ready_count = poll(&poll_entry, 1, static_cast<int>(poll_timeout.count()));
+    if (ready_count > 0) return;
+    if (ready_count < 0 && errno != EINTR) raise_errno(errno);
   }
 }
 
 void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const {
   while (!bytes.empty()) {
-    const ssize_t sent = ::send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (sent < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
-    bytes.remove_prefix(static_cast<std::size_t>(std::max<ssize_t>(sent, 0)));
+    const ssize_t bytes_sent = ::send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+    if (bytes_sent < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
+    bytes.remove_prefix(static_cast<std::size_t>(std::max<ssize_t>(bytes_sent, 0)));
     if (!bytes.empty()) wait(POLLOUT, deadline);
   }
 }

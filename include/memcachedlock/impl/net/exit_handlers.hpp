@@ -38,7 +38,7 @@ class SaslExitGuard {
   SaslExitGuard& operator=(const SaslExitGuard&) = delete;
 
  private:
-  const OpenSslExitGuard openssl_;
+  const OpenSslExitGuard openssl_guard_;
 };
 
 }  // namespace memcachedlock::detail

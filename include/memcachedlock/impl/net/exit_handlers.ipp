@@ -19,8 +19,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-std::atomic<int> active_openssl_guards{0};
-std::atomic<int> active_authentications{0};
+std::atomic<int> openssl_guard_count{0};
+std::atomic<int> authentications_in_progress{0};
 std::atomic<bool> is_process_exiting{false};
 thread_local bool is_this_thread_exiting = false;
 
@@ -30,14 +30,14 @@ void wait_until_zero(const std::atomic<int>& count) {
 
 /// Registers an exit handler that waits for authentications in progress. OpenSSL must already be
 /// initialized, because exit handlers run in reverse order and OpenSSL's must run after ours.
-void await_authentications_at_exit() {
+void register_sasl_exit_handler() {
   pthread_atfork(nullptr, nullptr, [] {
-    active_authentications = 0;
+    authentications_in_progress = 0;
     is_process_exiting = is_this_thread_exiting;
   });
   std::atexit([] {
     is_process_exiting = is_this_thread_exiting = true;
-    wait_until_zero(active_authentications);
+    wait_until_zero(authentications_in_progress);
   });
 }
 
@@ -45,9 +45,10 @@ void await_authentications_at_exit() {
 /// libmemcached's exit handler then cannot shut it down. The function is found with dlsym() so that
 /// applications need not link against SASL.
 void keep_sasl_initialized() {
-  using Init = int (*)(const void* callbacks);
-  if (const auto init = reinterpret_cast<Init>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
-    init(nullptr);
+  using SaslClientInit = int (*)(const void* callbacks);
+  if (const auto sasl_init =
+          reinterpret_cast<SaslClientInit>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
+    sasl_init(nullptr);
 }
 
 /// Throws a timeout, because any other kind of Failure would trigger a diagnostic probe of the
@@ -60,18 +61,18 @@ void keep_sasl_initialized() {
 }  // namespace
 
 OpenSslExitGuard::OpenSslExitGuard() noexcept {
-  static std::atomic<bool> is_registered{false};
-  ++active_openssl_guards;
+  static std::atomic<bool> are_handlers_registered{false};
+  ++openssl_guard_count;
   is_usable_ = OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1;
-  if (!is_usable_ || is_registered.exchange(true)) return;
-  pthread_atfork(nullptr, nullptr, [] { active_openssl_guards = 0; });
+  if (!is_usable_ || are_handlers_registered.exchange(true)) return;
+  pthread_atfork(nullptr, nullptr, [] { openssl_guard_count = 0; });
 #if OPENSSL_VERSION_NUMBER < 0x40000000L  // OpenSSL 4 has no exit handler.
   // OpenSSL calls this handler after it starts rejecting new users and before it frees anything.
-  OPENSSL_atexit([] { wait_until_zero(active_openssl_guards); });
+  OPENSSL_atexit([] { wait_until_zero(openssl_guard_count); });
 #endif
 }
 
-OpenSslExitGuard::~OpenSslExitGuard() { --active_openssl_guards; }
+OpenSslExitGuard::~OpenSslExitGuard() { --openssl_guard_count; }
 
 void OpenSslExitGuard::require() const {
   if (!is_usable_)
@@ -85,26 +86,26 @@ void OpenSslExitGuard::free_thread_state() const noexcept {
 }
 
 SaslExitGuard::SaslExitGuard() {
-  if (!openssl_.is_usable()) raise_process_exiting();
+  if (!openssl_guard_.is_usable()) raise_process_exiting();
   // Check that file descriptors are available before SASL is initialized. Without them, SASL cannot
   // load its authentication plugins, and it never tries again.
   if (static std::atomic<bool> has_checked_descriptors{false}; !has_checked_descriptors) {
-    const std::array reserved{Descriptor::placeholder(), Descriptor::placeholder(),
-                              Descriptor::placeholder()};
+    const std::array test_descriptors{Descriptor::placeholder(), Descriptor::placeholder(),
+                                      Descriptor::placeholder()};
     has_checked_descriptors = true;
   }
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, [] {
-    await_authentications_at_exit();
+    register_sasl_exit_handler();
     keep_sasl_initialized();
   });
-  ++active_authentications;
+  ++authentications_in_progress;
   // Check OpenSSL again, because its cleanup may have begun before our exit handler was registered.
   if ((!is_process_exiting || is_this_thread_exiting) && OpenSslExitGuard().is_usable()) return;
-  --active_authentications;
+  --authentications_in_progress;
   raise_process_exiting();
 }
 
-SaslExitGuard::~SaslExitGuard() { --active_authentications; }
+SaslExitGuard::~SaslExitGuard() { --authentications_in_progress; }
 
 }  // namespace memcachedlock::detail

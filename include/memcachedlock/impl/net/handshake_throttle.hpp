@@ -43,7 +43,7 @@ class HandshakeThrottle {
   Mutex mutex_;
   unsigned handshakes_in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.
-  std::chrono::milliseconds max_backoff_ MCL_GUARDED_BY(mutex_) = initial_max_backoff;
+  std::chrono::milliseconds backoff_window_ MCL_GUARDED_BY(mutex_) = initial_max_backoff;
   Clock::time_point backoff_until_ MCL_GUARDED_BY(mutex_){};
   Clock::time_point next_optional_handshake_at_ MCL_GUARDED_BY(mutex_){};
 };

@@ -22,16 +22,16 @@ HandshakeThrottle::Permit HandshakeThrottle::try_begin(Priority priority, Clock:
 
 void HandshakeThrottle::note_timeout(Clock::time_point now) {
   const MutexLock lock(mutex_);
-  backoff_until_ = now + random_time_below(max_backoff_);
-  max_backoff_ = std::min(2 * max_backoff_, max_backoff_cap);
+  backoff_until_ = now + random_time_below(backoff_window_);
+  backoff_window_ = std::min(2 * backoff_window_, max_backoff_cap);
 }
 
 void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_point now) {
-  constexpr int pause_to_duration_ratio = 8;
+  constexpr int delay_to_handshake_time_ratio = 8;
   const MutexLock lock(mutex_);
-  next_optional_handshake_at_ = now + pause_to_duration_ratio * (now - start_time);
+  next_optional_handshake_at_ = now + delay_to_handshake_time_ratio * (now - start_time);
   backoff_until_ = {};
-  max_backoff_ = initial_max_backoff;
+  backoff_window_ = initial_max_backoff;
 }
 
 }  // namespace memcachedlock::detail

@@ -83,17 +83,17 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void notify_of_waiter(const Entry& holder);
   /// Returns whether the holder with this acquisition id was told since the last call that a waiter
   /// is queued behind it.
-  [[nodiscard]] bool take_waiter_notice(const std::string& holder);
+  [[nodiscard]] bool take_waiter_notice(const std::string& holder_id);
 
   /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
-  [[nodiscard]] bool is_off() const { return is_off_; }
+  [[nodiscard]] bool is_off() const { return is_disabled_; }
   /// Whether other processes can notify this one. Always false before the first address() call. If
   /// the socket fails or this host's address changes, a later address() call opens a new socket, at
   /// most once every 5 s.
   [[nodiscard]] bool is_open() const { return has_channel_.load(); }
   /// Whether notifications have been arriving reliably, in which case waiters can poll less often.
   [[nodiscard]] bool are_notifications_reliable() const {
-    return is_open() && miss_score_.load() < unreliable_miss_score;
+    return is_open() && unreliability_score_.load() < unreliability_threshold;
   }
   /// Records that a notification has arrived.
   void note_notified();
@@ -123,26 +123,26 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void receive_now();
 
  private:
-  // A missed notification adds 2 to `miss_score_`, and a received one subtracts 1. The score
-  // therefore rises when more than a third are missed, and waiters stop relying on notifications at
-  // this value.
-  static constexpr int unreliable_miss_score = 5;
-  static constexpr int max_miss_score = 8;
+  // A missed notification adds 2 to `unreliability_score_`, and a received one subtracts 1. The
+  // score therefore rises when more than a third are missed, and waiters stop relying on
+  // notifications at this value.
+  static constexpr int unreliability_threshold = 5;
+  static constexpr int max_unreliability_score = 8;
   static constexpr std::chrono::seconds reopen_interval{5};
 
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
   void open_or_rebind_channel(const std::string& peer) MCL_REQUIRES(channel_mutex_);
-  void close_channel(const std::shared_ptr<Channel>& broken);
+  void close_channel(const std::shared_ptr<Channel>& failed_channel);
   [[nodiscard]] int sending_socket(int family);
   void send(std::string_view notify_address, const std::string& message);
   enum class ReadUntil { first_grant, empty };
   void read_and_deliver(int socket, ReadUntil until);
-  void record_waiter_notice(std::string_view holder);
+  void record_waiter_notice(std::string_view holder_id);
 
-  const bool is_off_ = notifications_disabled();
+  const bool is_disabled_ = notifications_disabled();
   std::atomic<bool> has_channel_{false};  // Whether channel_ is set. Readable without the mutex.
-  std::atomic<int> miss_score_{0};
+  std::atomic<int> unreliability_score_{0};
   std::atomic<unsigned> late_notification_count_{0};
   mutable Mutex channel_mutex_;  // No other mutex may be locked while this one is held.
   std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
@@ -152,8 +152,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // The first one reads the socket.
   std::vector<std::string> holders_with_waiters_
       MCL_GUARDED_BY(mutex_);  // Acquisition ids of holders that were notified of a waiter.
-  int ipv4_sender_ MCL_GUARDED_BY(mutex_) = -1;
-  int ipv6_sender_ MCL_GUARDED_BY(mutex_) = -1;
+  int ipv4_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
+  int ipv6_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
 };
 
 }  // namespace memcachedlock::detail

@@ -124,9 +124,9 @@ Address to_sockaddr(const SocketAddress& endpoint) {
 }
 
 bool SocketAddress::is_loopback() const {
-  constexpr std::uint32_t loopback_net = 127;
+  constexpr std::uint32_t loopback_first_octet = 127;
   if (family() == AF_INET)
-    return ntohl(to_sockaddr<sockaddr_in>(*this).sin_addr.s_addr) >> 24U == loopback_net;
+    return ntohl(to_sockaddr<sockaddr_in>(*this).sin_addr.s_addr) >> 24U == loopback_first_octet;
   const in6_addr host = to_sockaddr<sockaddr_in6>(*this).sin6_addr;
   return IN6_IS_ADDR_LOOPBACK(&host);
 }
@@ -185,15 +185,15 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_DGRAM;
   hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
-  addrinfo* found = nullptr;
-  if (getaddrinfo(peer.c_str(), "9", &hints, &found) != 0) return std::nullopt;
-  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
-  const int route_probe_socket = make_udp_socket(found->ai_family);
+  addrinfo* results = nullptr;
+  if (getaddrinfo(peer.c_str(), "9", &hints, &results) != 0) return std::nullopt;
+  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> results_owner(results, &freeaddrinfo);
+  const int route_probe_socket = make_udp_socket(results->ai_family);
   if (route_probe_socket < 0) return std::nullopt;
   SocketAddress endpoint;
   endpoint.size = sizeof endpoint.storage;
   const bool has_local_address =
-      connect(route_probe_socket, found->ai_addr, found->ai_addrlen) == 0 &&
+      connect(route_probe_socket, results->ai_addr, results->ai_addrlen) == 0 &&
       getsockname(route_probe_socket, endpoint.get(), &endpoint.size) == 0;
   close(route_probe_socket);
   if (!has_local_address) return std::nullopt;
@@ -220,8 +220,8 @@ struct NotificationSocket::Channel {
     is_loopback = endpoint.is_loopback();
   }
   ~Channel() {
-    for (const int end : {socket, wake_pipe[0], wake_pipe[1]}) {
-      if (end >= 0 && !was_closed_by_application) close(end);
+    for (const int descriptor : {socket, wake_pipe[0], wake_pipe[1]}) {
+      if (descriptor >= 0 && !was_closed_by_application) close(descriptor);
     }
   }
   Channel(const Channel&) = delete;
@@ -244,7 +244,7 @@ struct NotificationSocket::Channel {
 NotificationSocket::~NotificationSocket() {
   const NoCancellation no_cancellation;
   channel_.reset();
-  for (const int descriptor : {ipv4_sender_, ipv6_sender_}) {
+  for (const int descriptor : {ipv4_send_socket_, ipv6_send_socket_}) {
     if (descriptor >= 0) close(descriptor);
   }
 }
@@ -255,10 +255,11 @@ std::shared_ptr<NotificationSocket::Channel> NotificationSocket::channel() const
 }
 
 std::string NotificationSocket::address(const std::string& peer) {
-  if (is_off_) return "-";
+  if (is_disabled_) return "-";
   const MutexLock lock(channel_mutex_);
   const auto now = Clock::now();
-  if ((!channel_ || miss_score_.load() >= unreliable_miss_score) && now >= next_open_attempt_) {
+  if ((!channel_ || unreliability_score_.load() >= unreliability_threshold) &&
+      now >= next_open_attempt_) {
     next_open_attempt_ = now + reopen_interval;
     open_or_rebind_channel(peer);
   }
@@ -277,18 +278,19 @@ void NotificationSocket::open_or_rebind_channel(const std::string& peer) {
   if (!endpoint) return;
   const std::string host = encoded_host_of(encode(*endpoint));
   if (channel_ && encoded_host_of(channel_->address) == host) return;
-  auto created = std::make_shared<Channel>(*endpoint);
-  if (created->address.empty()) return;
-  miss_score_.store(0);
+  auto new_channel = std::make_shared<Channel>(*endpoint);
+  if (new_channel->address.empty()) return;
+  unreliability_score_.store(0);
   has_channel_.store(true);
-  if (const auto previous = std::exchange(channel_, std::move(created))) previous->interrupt();
+  if (const auto old_channel = std::exchange(channel_, std::move(new_channel)))
+    old_channel->interrupt();
 }
 
 /// Closes the receiving socket after an error. Otherwise every poll() on it would return
 /// immediately, and waiters would spin.
-void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
+void NotificationSocket::close_channel(const std::shared_ptr<Channel>& failed_channel) {
   const MutexLock lock(channel_mutex_);
-  if (channel_ != broken) return;
+  if (channel_ != failed_channel) return;
   channel_.reset();
   has_channel_.store(false);
   next_open_attempt_ = Clock::now() + reopen_interval;
@@ -296,7 +298,7 @@ void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
 
 int NotificationSocket::sending_socket(int family) {
   const MutexLock lock(mutex_);
-  int& descriptor = family == AF_INET ? ipv4_sender_ : ipv6_sender_;
+  int& descriptor = family == AF_INET ? ipv4_send_socket_ : ipv6_send_socket_;
   if (descriptor < 0) descriptor = make_udp_socket(family);
   return descriptor;
 }
@@ -305,7 +307,7 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
                                        bool notify_remote) {
   if (belongs_to_this_process(waiter.acquisition_id)) {
     (void)PendingGrant::deliver(waiter.acquisition_id, grant);
-  } else if (notify_remote && !is_off_) {
+  } else if (notify_remote && !is_disabled_) {
     send(waiter, grant);
   }
 }
@@ -313,27 +315,27 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
 void NotificationSocket::notify_of_waiter(const Entry& holder) {
   if (belongs_to_this_process(holder.acquisition_id)) {
     record_waiter_notice(holder.acquisition_id);
-  } else if (!is_off_) {
+  } else if (!is_disabled_) {
     send(holder.notify_address, WaiterArrivedMessage::encode(holder.acquisition_id));
   }
 }
 
-void NotificationSocket::record_waiter_notice(std::string_view holder) {
+void NotificationSocket::record_waiter_notice(std::string_view holder_id) {
   // Dropping the oldest notice is safe, because it only costs that holder one more request on
   // release.
-  constexpr std::size_t max_count = 64;
+  constexpr std::size_t max_notices = 64;
   const MutexLock lock(mutex_);
-  if (holders_with_waiters_.size() == max_count)
+  if (holders_with_waiters_.size() == max_notices)
     holders_with_waiters_.erase(holders_with_waiters_.begin());
-  holders_with_waiters_.emplace_back(holder);
+  holders_with_waiters_.emplace_back(holder_id);
 }
 
-bool NotificationSocket::take_waiter_notice(const std::string& holder) {
+bool NotificationSocket::take_waiter_notice(const std::string& holder_id) {
   // Without a socket, this process has no waiters and cannot receive notices from other processes.
   if (!is_open()) return false;
   receive_now();
   const MutexLock lock(mutex_);
-  return std::erase(holders_with_waiters_, holder) != 0;
+  return std::erase(holders_with_waiters_, holder_id) != 0;
 }
 
 void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
@@ -349,18 +351,18 @@ void NotificationSocket::send(std::string_view notify_address, const std::string
     const auto current_channel = channel();
     if (!current_channel || !current_channel->is_loopback) return;
   }
-  const int sender_socket = sending_socket(endpoint->family());
-  if (message.size() > GrantMessage::max_size || sender_socket < 0) return;
-  (void)sendto(sender_socket, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL,
+  const int send_socket = sending_socket(endpoint->family());
+  if (message.size() > GrantMessage::max_size || send_socket < 0) return;
+  (void)sendto(send_socket, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL,
                endpoint->get(), endpoint->size);
 }
 
 void NotificationSocket::note_missed_notification() {
-  if (miss_score_.load() < max_miss_score) miss_score_.fetch_add(2);
+  if (unreliability_score_.load() < max_unreliability_score) unreliability_score_.fetch_add(2);
 }
 
 void NotificationSocket::note_notified() {
-  if (miss_score_.load() > 0) miss_score_.fetch_sub(1);
+  if (unreliability_score_.load() > 0) unreliability_score_.fetch_sub(1);
 }
 
 bool NotificationSocket::add_reader(Reader& reader) {
@@ -386,12 +388,12 @@ void NotificationSocket::receive(Clock::time_point until) {
   const auto seconds = std::chrono::floor<std::chrono::seconds>(remaining);
   const timespec limit{static_cast<std::time_t>(seconds.count()),
                        static_cast<long>((remaining - seconds).count())};
-  const int ready = ppoll(poll_entries.data(), poll_entries.size(), &limit, nullptr);
-  if (ready < 0 && errno != EINTR) {
+  const int ready_count = ppoll(poll_entries.data(), poll_entries.size(), &limit, nullptr);
+  if (ready_count < 0 && errno != EINTR) {
     close_channel(current_channel);
     return;
   }
-  if (ready <= 0) return;
+  if (ready_count <= 0) return;
   constexpr short error_events = POLLERR | POLLHUP | POLLNVAL;
   const auto events = static_cast<short>(poll_entries[0].revents | poll_entries[1].revents);
   if ((poll_entries[1].revents & POLLIN) != 0) {
@@ -410,14 +412,14 @@ void NotificationSocket::receive(Clock::time_point until) {
 /// Reads and delivers at most 64 datagrams, so that a flood of them does not keep this thread from
 /// polling memcached for its own lock.
 void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
-  constexpr int max_count = 64;
-  for (int count = 0; count < max_count; ++count) {
+  constexpr int max_datagrams = 64;
+  for (int count = 0; count < max_datagrams; ++count) {
     std::array<char, GrantMessage::max_size + 1> bytes;  // NOLINT(*-member-init)
     const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
     if (size < 0) break;
     const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
-    if (const auto holder = WaiterArrivedMessage::decode(text, process_random_id()))
-      record_waiter_notice(*holder);
+    if (const auto holder_id = WaiterArrivedMessage::decode(text, process_random_id()))
+      record_waiter_notice(*holder_id);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
     if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {

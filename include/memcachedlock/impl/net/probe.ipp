@@ -61,7 +61,7 @@ constexpr const char* unsuitable_proxy_message =
 
 // This message only suggests that the server is a proxy, because a connection can also break by
 // chance.
-constexpr const char* closes_on_some_commands_message =
+constexpr const char* partial_support_message =
     "it responds to some commands and closes the connection on others; if it is a proxy, use the "
     "addresses of the memcached servers behind it";
 
@@ -72,7 +72,7 @@ constexpr const char* connection_reset_message =
 // binary-only memcached does not wait for more bytes.
 constexpr std::string_view padded_version_request = "version                \r\n";
 
-constexpr std::string_view list_sasl_mechanisms =
+constexpr std::string_view sasl_mechanisms_request =
     "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
 constexpr const char* auth_not_supported_message =
@@ -105,10 +105,10 @@ bool speaks_tls(const ProbeTarget& target) {
 /// the binary protocol.
 std::optional<bool> requires_auth(const ProbeTarget& target) {
   constexpr std::size_t status_offset = 7;
-  constexpr char unknown_command = '\x81';
-  const std::string response = query(target, list_sasl_mechanisms);
+  constexpr char unknown_command_status = '\x81';
+  const std::string response = query(target, sasl_mechanisms_request);
   if (!response.starts_with('\x81') || response.size() <= status_offset) return std::nullopt;
-  return response[status_offset] != unknown_command;
+  return response[status_offset] != unknown_command_status;
 }
 
 /// Describes the service that sent this response to `version`. Returns null if it may be a usable
@@ -123,25 +123,28 @@ const char* describe_wrong_service(std::string_view response) {
   if (response.starts_with("HTTP/"))
     return "is a web server; use the address of a memcached server";
   constexpr std::string_view version = "VERSION";
-  const bool is_version =
+  const bool is_version_response =
       version.starts_with(response.substr(0, version.size()));  // The response may be partial.
-  const bool is_error = response.find("ERROR") < 8;  // Matches `ERROR` and `SERVER_ERROR ...`.
-  return is_version || is_error ? nullptr : "does not respond like memcached: check the address";
+  const bool is_error_response =
+      response.find("ERROR") < 8;  // Matches `ERROR` and `SERVER_ERROR ...`.
+  return is_version_response || is_error_response
+             ? nullptr
+             : "does not respond like memcached: check the address";
 }
 
 /// Checks for a protocol or authentication mismatch between the server and a binary protocol
 /// client.
 std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& target,
                                                          const ClientOptions& options,
-                                                         bool speaks_text) try {
+                                                         bool speaks_text_protocol) try {
   const auto needs_auth = requires_auth(target);
   if (!needs_auth || target.address.is_unix_socket()) return std::nullopt;
-  const bool has_user = !options.sasl_user.empty();
-  if (*needs_auth && !has_user) return ServiceProblem{auth_required_message};
-  if (!*needs_auth && has_user) return transient_problem(auth_not_supported_message);
+  const bool has_sasl_user = !options.sasl_user.empty();
+  if (*needs_auth && !has_sasl_user) return ServiceProblem{auth_required_message};
+  if (!*needs_auth && has_sasl_user) return transient_problem(auth_not_supported_message);
   return std::nullopt;
 } catch (const Failure& failure) {
-  if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
+  if (failure.kind != Failure::Kind::timeout || !speaks_text_protocol) throw;
   return transient_problem(
       "it responded in time only in the text protocol; if this persists, start it with another "
       "protocol (-B)");
@@ -154,8 +157,7 @@ ServiceProblem diagnose_with_other_protocols(const ProbeTarget& target, bool was
                                          : binary_only_message);
   if (speaks_tls(target)) return {tls_required_message};
   if (!query(target, "get memcachedlock\r\n").empty())
-    return transient_problem(was_reset ? connection_reset_message
-                                       : closes_on_some_commands_message);
+    return transient_problem(was_reset ? connection_reset_message : partial_support_message);
   return transient_problem(
       "it closes every connection without responding, like a tunnel whose server is down; check "
       "memcached and the tunnel's log");
@@ -179,7 +181,7 @@ std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
                                                       const std::string& version) {
   const auto statistics = query_unless_reset(target, "stats\r\n");
   if (!statistics) return transient_problem(connection_reset_message);
-  if (statistics->empty()) return transient_problem(closes_on_some_commands_message);
+  if (statistics->empty()) return transient_problem(partial_support_message);
 
   const bool is_proxy = version.find("mcrouter") != std::string::npos ||
                         statistics->find("STAT proxy_conn_requests ") != std::string::npos;
@@ -197,7 +199,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     const std::string response = version_response.value_or("");
     if (response.starts_with(connection_limit_response))
       return transient_problem(connection_limit_message);
-    if (const char* const what = describe_wrong_service(response)) return ServiceProblem{what};
+    if (const char* const description = describe_wrong_service(response))
+      return ServiceProblem{description};
     if (options.protocol == Protocol::binary) {
       if (auto problem = diagnose_for_binary_client(target, options, response.starts_with('V')))
         return problem;
@@ -241,8 +244,10 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
   std::string response;
   try {
-    const std::string alias = resolve_cached(server.host, options.connect_timeout).canonical_name;
-    if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
+    const std::string canonical_host =
+        resolve_cached(server.host, options.connect_timeout).canonical_name;
+    if ((server.host + ' ' + canonical_host).find(".cfg.") == std::string::npos)
+      return std::nullopt;
     response =
         query(ProbeTarget(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // The next regular request reports the failure.
@@ -250,7 +255,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   if (!response.starts_with("CONFIG cluster ")) return std::nullopt;
   std::istringstream words(response.substr(response.find('\n') + 1));
   std::string nodes;
-  std::size_t count = 0;
+  std::size_t node_count = 0;
   for (std::string word; words >> word;) {
     const auto first_separator = word.find('|');
     const auto second_separator = word.find('|', first_separator + 1);
@@ -260,10 +265,10 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
     const std::string address =
         word.substr(first_separator + 1, second_separator - first_separator - 1);
     const std::string port = word.substr(second_separator + 1);
-    if (count++ > 0) nodes += ',';
+    if (node_count++ > 0) nodes += ',';
     nodes += fmt::format("{}:{}", host.empty() ? address : host, port);
   }
-  return count > 1 ? std::optional(nodes) : std::nullopt;
+  return node_count > 1 ? std::optional(nodes) : std::nullopt;
 }
 
 }  // namespace memcachedlock::detail

@@ -40,20 +40,20 @@ class DnsCacheEntry {
 
   static std::shared_ptr<const Resolved> cached_response(const std::string& host) {
     const DnsCacheEntry* const entry =
-        all().find([&](const auto& cached) { return cached.host_ == host; });
+        all_entries().find([&](const auto& candidate) { return candidate.host_ == host; });
     const MutexLock lock(atfork_mutex);
     return entry != nullptr ? entry->response_ : nullptr;
   }
   static void store(const std::string& host, const Resolved& response) {
-    DnsCacheEntry& entry =
-        all().find_or_add([&](const auto& cached) { return cached.host_ == host; }, host);
-    auto next = std::make_shared<const Resolved>(response);
+    DnsCacheEntry& entry = all_entries().find_or_add(
+        [&](const auto& candidate) { return candidate.host_ == host; }, host);
+    auto new_response = std::make_shared<const Resolved>(response);
     const MutexLock lock(atfork_mutex);
-    entry.response_.swap(next);
+    entry.response_.swap(new_response);
   }
 
  private:
-  static GrowOnlyList<DnsCacheEntry>& all() {
+  static GrowOnlyList<DnsCacheEntry>& all_entries() {
     static constinit LazyInstance<GrowOnlyList<DnsCacheEntry>> list;
     list.make();
     return *list.find();
@@ -78,27 +78,29 @@ DnsResponse call_getaddrinfo(const std::string& host, int flags) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = flags;
-  addrinfo* found = nullptr;
+  addrinfo* results = nullptr;
   errno = 0;
-  const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
+  const int code = getaddrinfo(host.c_str(), nullptr, &hints, &results);
   DnsResponse response;
   if (code != 0) {
     response.error = explain_lookup_failure(code, errno);
     return response;
   }
-  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
-  std::vector<std::pair<int, std::string>> all;
-  for (const addrinfo* entry = found; entry != nullptr; entry = entry->ai_next) {
+  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> results_owner(results, &freeaddrinfo);
+  std::vector<std::pair<int, std::string>> addresses_by_ip_version;
+  for (const addrinfo* entry = results; entry != nullptr; entry = entry->ai_next) {
     std::array<char, NI_MAXHOST> text{};
     if (getnameinfo(entry->ai_addr, entry->ai_addrlen, text.data(), text.size(), nullptr, 0,
                     NI_NUMERICHOST) == 0) {
-      all.emplace_back(entry->ai_family == AF_INET ? 4 : 6, text.data());
+      addresses_by_ip_version.emplace_back(entry->ai_family == AF_INET ? 4 : 6, text.data());
     }
   }
-  std::sort(all.begin(), all.end());
-  all.erase(std::unique(all.begin(), all.end()), all.end());
-  if (found->ai_canonname != nullptr) response.canonical_name = found->ai_canonname;
-  for (auto& entry : all) response.addresses.push_back(std::move(entry.second));
+  std::sort(addresses_by_ip_version.begin(), addresses_by_ip_version.end());
+  addresses_by_ip_version.erase(
+      std::unique(addresses_by_ip_version.begin(), addresses_by_ip_version.end()),
+      addresses_by_ip_version.end());
+  if (results->ai_canonname != nullptr) response.canonical_name = results->ai_canonname;
+  for (auto& entry : addresses_by_ip_version) response.addresses.push_back(std::move(entry.second));
   if (response.addresses.empty()) response.error = "it has no address";
   return response;
 }
@@ -123,8 +125,8 @@ struct InFlightLookups {
   std::map<std::string, std::shared_ptr<Lookup>> in_flight MCL_GUARDED_BY(mutex);
 
   static InFlightLookups& instance() {
-    static constinit PerProcessForever<InFlightLookups> all;
-    return all.get();
+    static constinit PerProcessForever<InFlightLookups> per_process;
+    return per_process.get();
   }
 
   /// Starts a lookup or joins the one in flight. Sets `did_join_existing` in the latter case, in
@@ -188,8 +190,8 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
   in_addr address{};
   if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {{host}};
   if (host.find(':') != std::string::npos) {  // An IPv6 address, possibly with a scope id.
-    DnsResponse numeric = call_getaddrinfo(host, AI_NUMERICHOST);
-    if (!numeric.addresses.empty()) return {std::move(numeric.addresses)};
+    DnsResponse numeric_lookup = call_getaddrinfo(host, AI_NUMERICHOST);
+    if (!numeric_lookup.addresses.empty()) return {std::move(numeric_lookup.addresses)};
   }
   const auto deadline = Clock::now() + limit;
   for (;;) {
@@ -212,8 +214,8 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
 
 Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit) {
   constexpr std::chrono::milliseconds max_refresh_wait{20};
-  const auto last = DnsCacheEntry::cached_response(host);
-  if (!last) return resolve(host, limit);
+  const auto cached_result = DnsCacheEntry::cached_response(host);
+  if (!cached_result) return resolve(host, limit);
   try {
     bool did_join_existing = false;
     const auto lookup = InFlightLookups::instance().start_or_join(host, did_join_existing);
@@ -221,7 +223,7 @@ Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit
     if (response && !response->addresses.empty()) return *std::move(response);
   } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }
-  return {last->addresses, last->canonical_name, /*is_current=*/false};
+  return {cached_result->addresses, cached_result->canonical_name, /*is_current=*/false};
 }
 
 }  // namespace memcachedlock::detail

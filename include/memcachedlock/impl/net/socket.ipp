@@ -26,37 +26,36 @@ namespace {
 using std::chrono::milliseconds;
 
 Descriptor connect_to(const sockaddr* address, socklen_t length, milliseconds limit) {
-  Descriptor created(socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
-  int error = ::connect(created.get(), address, length) != 0 ? errno : 0;
+  Descriptor new_socket(socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+  int error = ::connect(new_socket.get(), address, length) != 0 ? errno : 0;
   if (error == EINPROGRESS) {
-    created.wait(POLLOUT, Clock::now() + limit);
+    new_socket.wait(POLLOUT, Clock::now() + limit);
     socklen_t size = sizeof error;
-    getsockopt(created.get(), SOL_SOCKET, SO_ERROR, &error, &size);
+    getsockopt(new_socket.get(), SOL_SOCKET, SO_ERROR, &error, &size);
   }
   // ECONNRESET means that the connection was established and then reset. Return the socket anyway,
   // so that the next read or write finds it closed, as if the reset had arrived a moment later.
   if (error != 0 && error != ECONNRESET) raise_errno(error);
-  return created;
+  return new_socket;
 }
 
 Descriptor connect_to(const std::string& numeric_host, std::uint16_t port, milliseconds limit) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
-  addrinfo* found = nullptr;
+  addrinfo* results = nullptr;
   const int code =
-      getaddrinfo(numeric_host.c_str(), fmt::format("{}", port).c_str(), &hints, &found);
+      getaddrinfo(numeric_host.c_str(), fmt::format("{}", port).c_str(), &hints, &results);
   if (code != 0) throw Failure(Failure::Kind::disconnected, gai_strerror(code));
-  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
-  return connect_to(found->ai_addr, found->ai_addrlen, limit);
+  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> results_owner(results, &freeaddrinfo);
+  return connect_to(results->ai_addr, results->ai_addrlen, limit);
 }
 
 /// Tries the addresses in order, giving each an equal share of the remaining time, and returns the
 /// first that connects, with its socket. If all fail, throws the first address's error, because
 /// this host may simply have no route to the others.
-std::pair<std::string, Descriptor> connect_to_first(const std::vector<std::string>& addresses,
-                                                    std::uint16_t port,
-                                                    Clock::time_point deadline) {
+std::pair<std::string, Descriptor> connect_to_any(const std::vector<std::string>& addresses,
+                                                  std::uint16_t port, Clock::time_point deadline) {
   std::optional<Failure> first_failure;
   for (std::size_t index = 0;; ++index) {
     const auto remaining = std::chrono::ceil<milliseconds>(deadline - Clock::now());
@@ -70,9 +69,11 @@ std::pair<std::string, Descriptor> connect_to_first(const std::vector<std::strin
   }
 }
 
-std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::time_point deadline) {
-  if (found.is_current && found.addresses.size() == 1) return found.addresses.front();
-  return connect_to_first(found.addresses, port, deadline).first;
+std::string first_reachable_address(const Resolved& dns_result, std::uint16_t port,
+                                    Clock::time_point deadline) {
+  if (dns_result.is_current && dns_result.addresses.size() == 1)
+    return dns_result.addresses.front();
+  return connect_to_any(dns_result.addresses, port, deadline).first;
 }
 
 /// Throws a specific Failure for some plaintext responses to a TLS handshake, because OpenSSL
@@ -99,17 +100,17 @@ RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions
   }
   if (tls) tls_.emplace(*tls);
   const auto deadline = Clock::now() + limit;
-  const Resolved found = resolve_cached(server.host, limit);
-  descriptor_ = connect_to_first(found.addresses, server.port, deadline).second;
+  const Resolved dns_result = resolve_cached(server.host, limit);
+  descriptor_ = connect_to_any(dns_result.addresses, server.port, deadline).second;
   const int on = 1;
   setsockopt(descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   if (tls_) perform_handshake(deadline);
 }
 
 void RawSocket::perform_handshake(Clock::time_point deadline) try {
-  std::string discarded;
-  bool is_open = tls_->decrypt({}, discarded);
-  for (bool is_first = true;; is_first = false) {
+  std::string ignored_plaintext;
+  bool is_open = tls_->decrypt({}, ignored_plaintext);
+  for (bool is_first_response = true;; is_first_response = false) {
     descriptor_.send(tls_->take_output(), deadline);
     if (tls_->is_established()) return;
     if (!is_open) {
@@ -120,8 +121,8 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
     descriptor_.wait(POLLIN, deadline);
     std::string bytes;
     is_open = descriptor_.receive_now(bytes);
-    if (is_first) reject_plaintext_response(bytes);
-    is_open = is_open && tls_->decrypt(bytes, discarded);
+    if (is_first_response) reject_plaintext_response(bytes);
+    is_open = is_open && tls_->decrypt(bytes, ignored_plaintext);
   }
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;
@@ -138,7 +139,8 @@ void RawSocket::send(std::string_view text, Clock::time_point deadline) {
   } catch (const Failure& failure) {
     // A server that rejects our certificate sends an alert before it closes the connection. Reading
     // that alert throws a more useful Failure.
-    if (std::string discarded; failure.kind != Failure::Kind::timeout) (void)receive_now(discarded);
+    if (std::string ignored_plaintext; failure.kind != Failure::Kind::timeout)
+      (void)receive_now(ignored_plaintext);
     throw;
   }
 }
@@ -150,12 +152,12 @@ bool RawSocket::receive_now(std::string& text) {
 }
 
 bool RawSocket::receive(std::string& text, Clock::time_point deadline) {
-  const std::size_t before = text.size();
-  for (bool is_open = true; is_open && text.size() == before;) {
+  const std::size_t initial_size = text.size();
+  for (bool is_open = true; is_open && text.size() == initial_size;) {
     descriptor_.wait(POLLIN, deadline);
     is_open = receive_now(text);
   }
-  return text.size() > before;
+  return text.size() > initial_size;
 }
 
 bool RawSocket::is_quiet() noexcept try {
@@ -167,16 +169,16 @@ bool RawSocket::is_quiet() noexcept try {
 
 std::string reachable_address(const std::string& host, std::uint16_t port, milliseconds limit) {
   const auto deadline = Clock::now() + limit;
-  const Resolved found = resolve_cached(host, limit);
+  const Resolved dns_result = resolve_cached(host, limit);
   try {
-    return first_reachable(found, port, deadline);
+    return first_reachable_address(dns_result, port, deadline);
   } catch (const Failure&) {
     // The cached addresses failed, so wait for a fresh DNS response below. A background thread does
     // not wait, because it will retry soon.
-    if (found.is_current || Scheduler::is_background()) throw;
+    if (dns_result.is_current || Scheduler::is_background()) throw;
   }
-  const auto second_deadline = Clock::now() + limit;
-  return first_reachable(resolve(host, limit), port, second_deadline);
+  const auto retry_deadline = Clock::now() + limit;
+  return first_reachable_address(resolve(host, limit), port, retry_deadline);
 }
 
 }  // namespace memcachedlock::detail

@@ -29,14 +29,14 @@ using TlsFiles = std::array<std::string, 3>;
 
 /// Returns a fingerprint that changes when any of the files is modified or replaced.
 std::string fingerprint_of_files(const TlsFiles& files) {
-  std::string all;
+  std::string fingerprint;
   for (const std::string& file : files) {
     struct stat file_status {};
     if (stat(file.c_str(), &file_status) != 0) continue;
-    all += fmt::format("{} {} {}.{};", file_status.st_ino, file_status.st_size,
-                       file_status.st_ctim.tv_sec, file_status.st_ctim.tv_nsec);
+    fingerprint += fmt::format("{} {} {}.{};", file_status.st_ino, file_status.st_size,
+                               file_status.st_ctim.tv_sec, file_status.st_ctim.tv_nsec);
   }
-  return all;
+  return fingerprint;
 }
 
 /// Parses the extensions of the CA certificates eagerly. Otherwise the first handshake parses them
@@ -44,14 +44,15 @@ std::string fingerprint_of_files(const TlsFiles& files) {
 /// false race in any application whose threads connect concurrently.
 void parse_ca_extensions(SSL_CTX* context) {
 #if OPENSSL_VERSION_NUMBER >= 0x30000000L
-  auto* const all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
-  for (int index = 0; index < sk_X509_num(all); ++index)
-    (void)X509_get_extension_flags(sk_X509_value(all, index));
-  sk_X509_pop_free(all, X509_free);
+  auto* const ca_certificates = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
+  for (int index = 0; index < sk_X509_num(ca_certificates); ++index)
+    (void)X509_get_extension_flags(sk_X509_value(ca_certificates, index));
+  sk_X509_pop_free(ca_certificates, X509_free);
 #else
-  const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
-  for (int index = 0; index < sk_X509_OBJECT_num(all); ++index) {
-    if (X509* const certificate = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, index)))
+  const auto* const ca_certificates = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
+  for (int index = 0; index < sk_X509_OBJECT_num(ca_certificates); ++index) {
+    if (X509* const certificate =
+            X509_OBJECT_get0_X509(sk_X509_OBJECT_value(ca_certificates, index)))
       (void)X509_get_extension_flags(certificate);
   }
 #endif
@@ -102,8 +103,8 @@ void throw_unless_file_loaded(int result, const std::string& file,
 }
 
 std::shared_ptr<SSL_CTX> load_tls_context(const TlsOptions& tls) {
-  std::shared_ptr<SSL_CTX> owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
-  SSL_CTX* const context = owner.get();
+  std::shared_ptr<SSL_CTX> context_owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
+  SSL_CTX* const context = context_owner.get();
   if (context == nullptr) throw std::bad_alloc();
   if (SSL_CTX_get_min_proto_version(context) < TLS1_2_VERSION)
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
@@ -115,20 +116,20 @@ std::shared_ptr<SSL_CTX> load_tls_context(const TlsOptions& tls) {
                           : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
       tls.ca_file, "the CA certificates");
   parse_ca_extensions(context);
-  if (tls.certificate_file.empty()) return owner;
+  if (tls.certificate_file.empty()) return context_owner;
   // Never prompt for the passphrase of an encrypted key.
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });
   throw_unless_file_loaded(
       SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
       tls.certificate_file, "the client certificate");
-  const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
-  const bool key_matches =
-      SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
+  const std::string& key_path = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
+  const bool is_key_usable =
+      SSL_CTX_use_PrivateKey_file(context, key_path.c_str(), SSL_FILETYPE_PEM) == 1 &&
       SSL_CTX_check_private_key(context) == 1;
   throw_unless_file_loaded(
-      key_matches ? 1 : 0, key,
+      is_key_usable ? 1 : 0, key_path,
       "the private key of the client certificate (TlsOptions::key_file), without a passphrase,");
-  return owner;
+  return context_owner;
 }
 
 enum class OnUnusableFiles { keep_previous_context, fail };
@@ -146,8 +147,8 @@ std::shared_ptr<SSL_CTX> cached_tls_context(const TlsOptions& tls,
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
   std::string file_fingerprint = fingerprint_of_files(files);
   contexts.make();
-  const auto all = contexts.find()->lock();
-  CachedContext& cached = (*all)[files];
+  const auto locked_contexts = contexts.find()->lock();
+  CachedContext& cached = (*locked_contexts)[files];
   try {
     if (!cached.context || cached.file_fingerprint != file_fingerprint)
       cached = {std::move(file_fingerprint), load_tls_context(tls)};

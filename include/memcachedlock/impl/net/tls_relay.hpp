@@ -44,7 +44,7 @@ class TlsRelay {
   }
 
   /// Whether the relay has accepted libmemcached's connection.
-  [[nodiscard]] bool has_accepted() const noexcept { return has_accepted_.load(); }
+  [[nodiscard]] bool has_accepted() const noexcept { return has_accepted_connection_.load(); }
 
   enum class Until { sent, responded };
   /// The maximum payload of a TLS record, in bytes. Requests passed to forward_request() may be up
@@ -78,7 +78,7 @@ class TlsRelay {
   const std::chrono::milliseconds operation_timeout_;
   const std::function<std::uint16_t()> get_libmemcached_port_;
   Mutex mutex_;
-  RawSocket server_;  // Guarded by mutex_, except for its descriptor().
+  RawSocket server_socket_;  // Guarded by mutex_, except for its descriptor().
   const Descriptor listener_;
   const Descriptor epoll_;
   // Holds a file descriptor slot that is freed just before accept(). If accept() failed because the
@@ -88,10 +88,10 @@ class TlsRelay {
   std::string transfer_buffer_ MCL_GUARDED_BY(mutex_);
   std::uint16_t port_ = 0;
   std::optional<Failure> failure_;  // Immutable once has_stopped_ is set.
-  std::atomic<bool> has_accepted_{false};
+  std::atomic<bool> has_accepted_connection_{false};
   std::atomic<bool> has_stopped_{false};
   bool is_thread_running_ MCL_GUARDED_BY(mutex_) = false;
-  Clock::time_point thread_needed_until_ MCL_GUARDED_BY(mutex_){};
+  Clock::time_point earliest_thread_exit_ MCL_GUARDED_BY(mutex_){};
   std::thread thread_;
 };
 

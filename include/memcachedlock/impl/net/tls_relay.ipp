@@ -25,7 +25,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-constexpr milliseconds relay_idle_time{10'000};
+constexpr milliseconds relay_idle_timeout{10'000};
 
 void set_option(int descriptor, int level, int name, int value) {
   setsockopt(descriptor, level, name, &value, sizeof value);
@@ -43,12 +43,12 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
                    std::function<std::uint16_t()> get_libmemcached_port)
     : operation_timeout_(options.operation_timeout),
       get_libmemcached_port_(std::move(get_libmemcached_port)),
-      server_(address, tls, options.connect_timeout),
+      server_socket_(address, tls, options.connect_timeout),
       listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)),
       epoll_(epoll_create1(EPOLL_CLOEXEC)) {
   // Enable TCP keepalive, because firewalls drop connections that are idle for a few minutes.
-  set_option(server_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
-  set_option(server_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
+  set_option(server_socket_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
+  set_option(server_socket_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
   sockaddr_in listen_address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
   socklen_t size = sizeof listen_address;
   if (bind(listener_.get(), reinterpret_cast<sockaddr*>(&listen_address), size) != 0 ||
@@ -64,7 +64,7 @@ TlsRelay::~TlsRelay() {
   const NoCancellation no_cancellation;
   // shutdown() wakes the relay thread, and ends the connection even if a forked child has a copy of
   // the descriptor.
-  shutdown(server_.descriptor(), SHUT_RDWR);
+  shutdown(server_socket_.descriptor(), SHUT_RDWR);
   {
     const MutexLock lock(mutex_);
     stop_relaying();
@@ -84,7 +84,7 @@ void TlsRelay::begin() {
   const MutexLock lock(mutex_);
   if (has_stopped_.load())
     throw failure_.value_or(Failure(Failure::Kind::disconnected, connection_closed_message));
-  thread_needed_until_ = Clock::now() + 2 * operation_timeout_ + relay_idle_time;
+  earliest_thread_exit_ = Clock::now() + 2 * operation_timeout_ + relay_idle_timeout;
   if (is_thread_running_) return;
   if (thread_.joinable()) thread_.join();
   try {
@@ -102,17 +102,18 @@ void TlsRelay::begin() {
 void TlsRelay::run() noexcept {
   for (;;) {
     epoll_event event{};
-    const int ready =
-        epoll_wait(epoll_.get(), &event, 1, static_cast<int>(relay_idle_time.count()));
+    const int ready_count =
+        epoll_wait(epoll_.get(), &event, 1, static_cast<int>(relay_idle_timeout.count()));
     const MutexLock lock(mutex_);
     const auto now = Clock::now();
-    const OpenSslExitGuard openssl;
+    const OpenSslExitGuard openssl_guard;
     try {
-      if (ready > 0 && !has_stopped_.load()) {
+      if (ready_count > 0 && !has_stopped_.load()) {
         if (event.data.fd == listener_.get()) accept_libmemcached();
         if (event.data.fd == libmemcached_socket_.get())
           (void)forward_request_bytes(now + operation_timeout_);
-        if (event.data.fd == server_.descriptor()) (void)forward_response(now + operation_timeout_);
+        if (event.data.fd == server_socket_.descriptor())
+          (void)forward_response(now + operation_timeout_);
       }
     } catch (const Failure& failure) {
       failure_ = failure;
@@ -123,8 +124,8 @@ void TlsRelay::run() noexcept {
     // Free this thread's OpenSSL state in every iteration, while the guard still delays OpenSSL's
     // global cleanup. That cleanup can make the connection fail and this thread exit, and freeing
     // the state at thread exit would then race with it.
-    openssl.free_thread_state();
-    if (has_stopped_.load() || now >= thread_needed_until_) {
+    openssl_guard.free_thread_state();
+    if (has_stopped_.load() || now >= earliest_thread_exit_) {
       is_thread_running_ = false;
       return Scheduler::count_external_thread(false);
     }
@@ -140,21 +141,21 @@ void TlsRelay::accept_libmemcached() {
   const int accepted_fd = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
                                   SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (accepted_fd < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
-  Descriptor accepted(accepted_fd);
+  Descriptor accepted_socket(accepted_fd);
   // get_libmemcached_port_() returns this value while libmemcached is not connected.
-  constexpr auto not_connected = std::numeric_limits<std::uint16_t>::max();
+  constexpr auto not_connected_port = std::numeric_limits<std::uint16_t>::max();
   const std::uint16_t port = ntohs(peer.sin_port);
   if (libmemcached_socket_.get() >= 0 || peer.sin_addr.s_addr != htonl(INADDR_LOOPBACK) ||
-      port == not_connected || port != get_libmemcached_port_())
+      port == not_connected_port || port != get_libmemcached_port_())
     return;
-  libmemcached_socket_ = std::move(accepted);
-  has_accepted_.store(true);
+  libmemcached_socket_ = std::move(accepted_socket);
+  has_accepted_connection_.store(true);
   set_option(libmemcached_socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
   set_epoll_events(EPOLLIN, EPOLL_CTL_ADD);
 }
 
 void TlsRelay::set_epoll_events(std::uint32_t events, int operation) noexcept {
-  for (const int descriptor : {libmemcached_socket_.get(), server_.descriptor()}) {
+  for (const int descriptor : {libmemcached_socket_.get(), server_socket_.descriptor()}) {
     if (control_epoll(epoll_, operation, descriptor, events) != 0) stop_relaying();
   }
 }
@@ -162,13 +163,13 @@ void TlsRelay::set_epoll_events(std::uint32_t events, int operation) noexcept {
 bool TlsRelay::forward_request_bytes(Clock::time_point deadline) {
   transfer_buffer_.clear();
   if (!libmemcached_socket_.receive_now(transfer_buffer_)) stop_relaying();
-  server_.send(transfer_buffer_, deadline);
+  server_socket_.send(transfer_buffer_, deadline);
   return !transfer_buffer_.empty();
 }
 
 bool TlsRelay::forward_response(Clock::time_point deadline) {
   transfer_buffer_.clear();
-  const bool is_open = server_.receive_now(transfer_buffer_);
+  const bool is_open = server_socket_.receive_now(transfer_buffer_);
   libmemcached_socket_.send(transfer_buffer_, deadline);
   if (!is_open) stop_relaying();
   return !transfer_buffer_.empty();
@@ -197,7 +198,7 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   for (milliseconds remaining = limit; !is_done && !has_stopped_.load();) {
     if (remaining.count() <= 0) raise_no_response(limit);
     std::array poll_entries{pollfd{libmemcached_socket_.get(), POLLIN, 0},
-                            pollfd{server_.descriptor(), POLLIN, 0}};
+                            pollfd{server_socket_.descriptor(), POLLIN, 0}};
     poll(poll_entries.data(), poll_entries.size(), static_cast<int>(remaining.count()));
     if (poll_entries[0].revents != 0)
       is_done = forward_request_bytes(deadline) && until == Until::sent;

@@ -110,15 +110,15 @@ int record_rejected_ca(int is_valid, X509_STORE_CTX* store_context) {
   return is_valid;
 }
 
-/// Records the expiration times of the certificates in `chain`, starting at index `first`.
-void add_ca_expiry_times(const STACK_OF(X509) * chain, int first, CertificateExpiry& expiry) {
-  for (int index = first; index < sk_X509_num(chain); ++index) {
+/// Records the expiration times of the certificates in `chain`, starting at index `first_index`.
+void add_ca_expiry_times(const STACK_OF(X509) * chain, int first_index, CertificateExpiry& expiry) {
+  for (int index = first_index; index < sk_X509_num(chain); ++index) {
     const X509* const certificate = sk_X509_value(chain, index);
     const auto not_after = expiry_of(certificate);
     if (!not_after) continue;
-    auto& earliest =
+    auto& earliest_expiry =
         expiry.authorities.try_emplace(subject_of(certificate), *not_after).first->second;
-    earliest = std::min(earliest, *not_after);
+    earliest_expiry = std::min(earliest_expiry, *not_after);
   }
 }
 
@@ -205,9 +205,9 @@ void TlsSession::encrypt(std::string_view text) {
 
 std::string TlsSession::take_output() {
   const CheckedOpenSslScope openssl_scope;
-  BIO* const output = SSL_get_wbio(ssl_.get());
-  std::string bytes(BIO_ctrl_pending(output), '\0');
-  if (!bytes.empty()) BIO_read(output, bytes.data(), static_cast<int>(bytes.size()));
+  BIO* const output_bio = SSL_get_wbio(ssl_.get());
+  std::string bytes(BIO_ctrl_pending(output_bio), '\0');
+  if (!bytes.empty()) BIO_read(output_bio, bytes.data(), static_cast<int>(bytes.size()));
   return bytes;
 }
 

@@ -13,18 +13,18 @@ namespace memcachedlock::detail {
 namespace {
 
 constinit Mutex fork_gate_mutex;
-std::atomic<int> active_blockers{0};
-std::atomic<Clock::rep> newest_blocker_time{0};
+std::atomic<int> fork_blocker_count{0};
+std::atomic<Clock::rep> last_blocker_created_at{0};
 
 }  // namespace
 
 ForkBlocker::ForkBlocker() noexcept {
   const MutexLock lock(fork_gate_mutex);
-  newest_blocker_time = Clock::now().time_since_epoch().count();
-  ++active_blockers;
+  last_blocker_created_at = Clock::now().time_since_epoch().count();
+  ++fork_blocker_count;
 }
 
-ForkBlocker::~ForkBlocker() { --active_blockers; }
+ForkBlocker::~ForkBlocker() { --fork_blocker_count; }
 
 // pause_all() leaves the mutex locked, and resume_all() unlocks it. It is safe to disable clang's
 // thread-safety analysis for them, because the fork handlers call them as a pair from one thread.
@@ -33,8 +33,8 @@ void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
   using std::chrono::milliseconds;
   constexpr Clock::duration max_wait = milliseconds(300);
   constexpr timespec poll_interval{0, 1'000'000};
-  while (active_blockers > 0 &&
-         Clock::now().time_since_epoch().count() - newest_blocker_time < max_wait.count()) {
+  while (fork_blocker_count > 0 &&
+         Clock::now().time_since_epoch().count() - last_blocker_created_at < max_wait.count()) {
     nanosleep(&poll_interval, nullptr);
   }
 }
@@ -43,7 +43,7 @@ void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { fork_gate_mutex.unlock
 
 void ForkBlocker::reset_in_child() noexcept {
   new (&fork_gate_mutex) Mutex;
-  active_blockers = 0;
+  fork_blocker_count = 0;
 }
 
 }  // namespace memcachedlock::detail

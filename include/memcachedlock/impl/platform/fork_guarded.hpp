@@ -15,18 +15,20 @@ class ForkGuarded {
  public:
   class Locked {
    public:
-    explicit Locked(ForkGuarded& guarded) noexcept : guarded_(guarded) { guarded_.acquire(); }
+    explicit Locked(ForkGuarded& guarded_value) noexcept : guarded_value_(guarded_value) {
+      guarded_value_.acquire();
+    }
     ~Locked() {
-      guarded_.owner_generation_.store(0, std::memory_order_release);
-      guarded_.owner_generation_.notify_one();
+      guarded_value_.owner_generation_.store(0, std::memory_order_release);
+      guarded_value_.owner_generation_.notify_one();
     }
     Locked(const Locked&) = delete;
     Locked& operator=(const Locked&) = delete;
-    Value& operator*() const noexcept { return guarded_.value_; }
-    Value* operator->() const noexcept { return &guarded_.value_; }
+    Value& operator*() const noexcept { return guarded_value_.value_; }
+    Value* operator->() const noexcept { return &guarded_value_.value_; }
 
    private:
-    ForkGuarded& guarded_;
+    ForkGuarded& guarded_value_;
   };
   /// Locks the value until the returned guard is destroyed.
   [[nodiscard]] Locked lock() noexcept { return Locked(*this); }
@@ -34,13 +36,13 @@ class ForkGuarded {
  private:
   void acquire() noexcept {
     const unsigned generation = process_generation();
-    for (unsigned seen_generation = 0; !owner_generation_.compare_exchange_weak(
-             seen_generation, generation, std::memory_order_acquire);
-         seen_generation = 0) {
-      if (seen_generation == generation) {
+    for (unsigned observed_owner_generation = 0; !owner_generation_.compare_exchange_weak(
+             observed_owner_generation, generation, std::memory_order_acquire);
+         observed_owner_generation = 0) {
+      if (observed_owner_generation == generation) {
         owner_generation_.wait(generation);
-      } else if (seen_generation != 0 &&
-                 owner_generation_.compare_exchange_strong(seen_generation, generation)) {
+      } else if (observed_owner_generation != 0 &&
+                 owner_generation_.compare_exchange_strong(observed_owner_generation, generation)) {
         // A thread of the parent held the mutex during the fork. The old value may be inconsistent,
         // so overwrite it without running its destructor.
         new (&value_) Value;

@@ -23,23 +23,24 @@ inline void* run_std_function(void* work) {
 inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
   pthread_attr_t attributes;
   pthread_attr_init(&attributes);
-  std::size_t size = 0;
-  pthread_attr_getstacksize(&attributes, &size);  // Reads the default stack size.
+  std::size_t stack_size = 0;
+  pthread_attr_getstacksize(&attributes, &stack_size);  // Reads the default stack size.
   // ThreadSanitizer needs a stack of at least 1 MiB.
   constexpr std::size_t min_stack_size = std::size_t{1} << 20U;
-  const auto guard_size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
-  size = std::max(size, min_stack_size) + guard_size;
-  void* const stack =
-      mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
+  const auto guard_page_size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  stack_size = std::max(stack_size, min_stack_size) + guard_page_size;
+  void* const stack = mmap(nullptr, stack_size, PROT_READ | PROT_WRITE,
+                           MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
   pthread_t thread{};
-  const bool is_started = stack != MAP_FAILED && mprotect(stack, guard_size, PROT_NONE) == 0 &&
-                          pthread_attr_setstack(&attributes, stack, size) == 0 &&
-                          pthread_create(&thread, &attributes, run_std_function,
-                                         const_cast<std::function<void()>*>(&work)) == 0;
-  if (is_started) pthread_join(thread, nullptr);
-  if (stack != MAP_FAILED) munmap(stack, size);
+  const bool is_thread_started = stack != MAP_FAILED &&
+                                 mprotect(stack, guard_page_size, PROT_NONE) == 0 &&
+                                 pthread_attr_setstack(&attributes, stack, stack_size) == 0 &&
+                                 pthread_create(&thread, &attributes, run_std_function,
+                                                const_cast<std::function<void()>*>(&work)) == 0;
+  if (is_thread_started) pthread_join(thread, nullptr);
+  if (stack != MAP_FAILED) munmap(stack, stack_size);
   pthread_attr_destroy(&attributes);
-  return is_started;
+  return is_thread_started;
 }
 
 /// Calls `look_up` in a new thread and joins it. If no thread can be created, `look_up` runs in the

@@ -25,26 +25,26 @@ class PoolBudget {
   /// Returns whether a pool of `pool_size` threads may start another one. `total_thread_count` is
   /// the number of running background threads in the whole library. Throws std::bad_alloc.
   [[nodiscard]] bool allows_another_thread(std::size_t pool_size, std::size_t total_thread_count) {
-    if (const auto now = Clock::now(); now >= next_limit_refresh_.load()) {
-      half_system_limit_ = std::max<std::size_t>(task_limit() / 2, 1);
-      next_limit_refresh_ = now + std::chrono::seconds(10);
+    if (const auto now = Clock::now(); now >= next_system_limit_read_.load()) {
+      half_system_thread_limit_ = std::max<std::size_t>(task_limit() / 2, 1);
+      next_system_limit_read_ = now + std::chrono::seconds(10);
     }
     if (exceeds_thread_limit(total_thread_count + 1)) return false;
     return is_thread_shortage()
-               ? extra_threads_ < max_extra_in_shortage_
-               : pool_size < guaranteed_pool_size || extra_threads_ < max_extra_threads;
+               ? extra_thread_count_ < shortage_extra_thread_cap_
+               : pool_size < guaranteed_pool_size || extra_thread_count_ < max_extra_threads;
   }
   [[nodiscard]] bool is_exceeded(std::size_t total_thread_count) const noexcept {
     return exceeds_thread_limit(total_thread_count) ||
-           (extra_threads_ > max_extra_in_shortage_ && is_thread_shortage());
+           (extra_thread_count_ > shortage_extra_thread_cap_ && is_thread_shortage());
   }
-  [[nodiscard]] bool has_extra_threads() const noexcept { return extra_threads_ > 0; }
+  [[nodiscard]] bool has_extra_threads() const noexcept { return extra_thread_count_ > 0; }
 
-  void note_extra_thread_started() noexcept { ++extra_threads_; }
-  void note_extra_thread_exited() noexcept { --extra_threads_; }
+  void note_extra_thread_started() noexcept { ++extra_thread_count_; }
+  void note_extra_thread_exited() noexcept { --extra_thread_count_; }
   void note_thread_creation_failed() noexcept {
-    max_extra_in_shortage_ = extra_threads_ / 4;
-    shortage_until_ = Clock::now() + std::chrono::minutes(1);
+    shortage_extra_thread_cap_ = extra_thread_count_ / 4;
+    thread_shortage_until_ = Clock::now() + std::chrono::minutes(1);
   }
 
  private:
@@ -57,22 +57,22 @@ class PoolBudget {
   static constexpr std::size_t max_extra_threads = sizeof(void*) > 4 ? 160 : 32;
 
   [[nodiscard]] bool exceeds_thread_limit(std::size_t total_thread_count) const noexcept {
-    const auto is_over = [total_thread_count](std::size_t limit) {
+    const auto exceeds = [total_thread_count](std::size_t limit) {
       return limit != 0 && total_thread_count > limit;
     };
-    return is_over(configured_thread_limit) || is_over(half_system_limit_);
+    return exceeds(configured_thread_limit) || exceeds(half_system_thread_limit_);
   }
   [[nodiscard]] bool is_thread_shortage() const noexcept {
-    const Clock::time_point until = shortage_until_;
+    const Clock::time_point until = thread_shortage_until_;
     return until != Clock::time_point{} && Clock::now() < until;
   }
 
   // Half of task_limit(), or 0 before the first read.
-  std::atomic<std::size_t> half_system_limit_{0};
-  std::atomic<Clock::time_point> next_limit_refresh_{};
-  std::atomic<std::size_t> extra_threads_{0};
-  std::atomic<std::size_t> max_extra_in_shortage_{0};
-  std::atomic<Clock::time_point> shortage_until_{};
+  std::atomic<std::size_t> half_system_thread_limit_{0};
+  std::atomic<Clock::time_point> next_system_limit_read_{};
+  std::atomic<std::size_t> extra_thread_count_{0};
+  std::atomic<std::size_t> shortage_extra_thread_cap_{0};
+  std::atomic<Clock::time_point> thread_shortage_until_{};
 };
 
 }  // namespace memcachedlock::detail

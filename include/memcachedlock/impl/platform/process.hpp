@@ -44,8 +44,8 @@ class PerProcessForever {
  protected:
   struct Node {
     template <class... Args>  // NOLINTNEXTLINE(modernize-pass-by-value): they may be references
-    Node(unsigned process_generation_at_creation, Node* parent_node, const Args&... args)
-        : generation(process_generation_at_creation), parent(parent_node), value(args...) {}
+    Node(unsigned current_generation, Node* parent_node, const Args&... args)
+        : generation(current_generation), parent(parent_node), value(args...) {}
     unsigned generation;
     Node* parent;  // Keeps the parent's node reachable, so leak checkers do not report it.
     T value;

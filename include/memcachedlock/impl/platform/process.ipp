@@ -117,15 +117,15 @@ unsigned process_generation() noexcept {
 }
 
 std::string next_acquisition_id() {
-  ProcessIdentity& self = process_identity();
+  ProcessIdentity& identity = process_identity();
   std::array<char, 20> digits{};
   const auto end =
       std::to_chars(digits.data(), digits.data() + digits.size(),
-                    self.next_acquisition_number.fetch_add(1, std::memory_order_relaxed))
+                    identity.next_acquisition_number.fetch_add(1, std::memory_order_relaxed))
           .ptr;
   std::string acquisition_id;
-  acquisition_id.reserve(self.random_id.size() + 1 + digits.size());
-  acquisition_id += self.random_id;
+  acquisition_id.reserve(identity.random_id.size() + 1 + digits.size());
+  acquisition_id += identity.random_id;
   acquisition_id += '.';
   acquisition_id.append(std::string_view(digits.data(), end));
   return acquisition_id;
@@ -152,12 +152,12 @@ int current_thread_id() noexcept { return gettid(); }
 std::string thread_label() {
   // Label is trivially destructible because destructors of static objects may still use locks after
   // the thread's thread_local objects have been destroyed.
-  struct Label {
+  struct CachedLabel {
     unsigned generation;
     std::size_t size;
     std::array<char, 320> text;
   };
-  thread_local constinit Label label{};
+  thread_local constinit CachedLabel label{};
   if (label.generation != process_generation()) {
     const std::string text = fmt::format("{}:{}", process_identity().host_and_pid, gettid());
     label.size = std::min(text.size(), label.text.size());

@@ -35,9 +35,9 @@ class ProcessStopSource {
 
 /// Returns an already stopped token, for a forked child that asks about its parent's resource.
 [[nodiscard]] inline std::stop_token stopped_token() {
-  std::stop_source discarded;
-  discarded.request_stop();
-  return discarded.get_token();
+  std::stop_source source;
+  source.request_stop();
+  return source.get_token();
 }
 
 }  // namespace memcachedlock::detail

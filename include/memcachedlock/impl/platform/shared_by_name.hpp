@@ -20,11 +20,11 @@ std::shared_ptr<T> shared_by_name(const std::string& name) {
   static constinit PerProcessForever<Registry> per_process;
   Registry& registry = per_process.get();
   const MutexLock lock(registry.mutex);
-  if (auto found = registry.by_name[name].lock()) return found;
+  if (auto existing_object = registry.by_name[name].lock()) return existing_object;
   std::erase_if(registry.by_name, [](const auto& entry) { return entry.second.expired(); });
-  auto created = std::make_shared<T>();
-  registry.by_name[name] = created;
-  return created;
+  auto new_object = std::make_shared<T>();
+  registry.by_name[name] = new_object;
+  return new_object;
 }
 
 }  // namespace memcachedlock::detail

@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 
 /// Returns the maximum number of threads, which is the minimum of RLIMIT_NPROC and the `pids.max`
 /// of every cgroup that contains this process. Limits that cannot be read are ignored. Tests pass
-/// `root`, which is prepended to all paths. Throws std::bad_alloc.
-[[nodiscard]] std::size_t task_limit(const std::string& root = {});
+/// `root_directory`, which is prepended to all paths. Throws std::bad_alloc.
+[[nodiscard]] std::size_t task_limit(const std::string& root_directory = {});
 
 }  // namespace memcachedlock::detail

@@ -26,13 +26,15 @@ class ErrnoSaver {
 /// interrupted, such as a request to a server, and in noexcept functions.
 class NoCancellation {
  public:
-  NoCancellation() noexcept { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &previous_); }
-  ~NoCancellation() { pthread_setcancelstate(previous_, nullptr); }
+  NoCancellation() noexcept {
+    pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &previous_cancel_state_);
+  }
+  ~NoCancellation() { pthread_setcancelstate(previous_cancel_state_, nullptr); }
   NoCancellation(const NoCancellation&) = delete;
   NoCancellation& operator=(const NoCancellation&) = delete;
 
  private:
-  int previous_ = PTHREAD_CANCEL_ENABLE;
+  int previous_cancel_state_ = PTHREAD_CANCEL_ENABLE;
 };
 
 /// Blocks signals in this thread while it exists, and also defers pthread_cancel(). Synchronous
@@ -40,19 +42,20 @@ class NoCancellation {
 class SignalMask {
  public:
   SignalMask() noexcept {
-    sigset_t all;
-    sigfillset(&all);
-    for (const int fault : {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS}) {
-      sigdelset(&all, fault);
+    sigset_t blocked_signals;
+    sigfillset(&blocked_signals);
+    for (const int synchronous_signal :
+         {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS}) {
+      sigdelset(&blocked_signals, synchronous_signal);
     }
-    pthread_sigmask(SIG_BLOCK, &all, &previous_);
+    pthread_sigmask(SIG_BLOCK, &blocked_signals, &previous_mask_);
   }
-  ~SignalMask() { pthread_sigmask(SIG_SETMASK, &previous_, nullptr); }
+  ~SignalMask() { pthread_sigmask(SIG_SETMASK, &previous_mask_, nullptr); }
   SignalMask(const SignalMask&) = delete;
   SignalMask& operator=(const SignalMask&) = delete;
 
  private:
-  sigset_t previous_;
+  sigset_t previous_mask_;
   const NoCancellation no_cancellation_;
 };
 

@@ -45,7 +45,7 @@ ThreadData* existing_thread_data() noexcept {
 }
 
 ThreadData& this_thread_data() {
-  if (ThreadData* const existing = existing_thread_data()) return *existing;
+  if (ThreadData* const existing_data = existing_thread_data()) return *existing_data;
   auto data = std::make_unique<ThreadData>();
   throw_if_pthread_error(pthread_setspecific(thread_data_key(), data.get()));
   return *data.release();
