@@ -17,21 +17,21 @@ namespace memcachedlock::detail {
 /// a lock that the waiting thread holds.
 class Callbacks {
  public:
-  /// While this object exists, the current thread queues its callbacks on `target` instead of
+  /// While this object exists, the current thread queues its callbacks on `target_queue` instead of
   /// running them.
   class Forwarding {
    public:
-    explicit Forwarding(Callbacks& target) noexcept;
+    explicit Forwarding(Callbacks& target_queue) noexcept;
     ~Forwarding();
     Forwarding(const Forwarding&) = delete;
     Forwarding& operator=(const Forwarding&) = delete;
 
    private:
-    Callbacks& target_;
+    Callbacks& target_queue_;
   };
 
   /// Returns the queue to which this thread forwards callbacks, or null if it runs them itself.
-  [[nodiscard]] static Callbacks* of_this_thread() noexcept;
+  [[nodiscard]] static Callbacks* forwarding_target() noexcept;
   void add(std::function<void()> callback);
   /// Runs callbacks as they arrive, until `helper_count` helper threads have finished, which each
   /// signals by destroying its Forwarding object. Returns false if a callback has forked and this
@@ -40,9 +40,9 @@ class Callbacks {
 
  private:
   std::mutex mutex_;
-  std::condition_variable changed_;
+  std::condition_variable state_changed_;
   std::vector<std::function<void()>> pending_callbacks_;
-  std::size_t finished_helpers_ = 0;
+  std::size_t finished_helper_count_ = 0;
 };
 
 /// Exits the process if a callback has forked on a background thread and this is the child, which
@@ -53,9 +53,9 @@ void exit_if_forked_child(unsigned generation) noexcept;
 /// queues it for the thread that is waiting for this helper.
 template <class F>
 void invoke_callback(const F& callback) {
-  if (Callbacks* const target = Callbacks::of_this_thread()) {
+  if (Callbacks* const target_queue = Callbacks::forwarding_target()) {
     try {
-      return target->add(callback);
+      return target_queue->add(callback);
     } catch (const std::exception&) {  // Out of memory, so run the callback on this thread.
     }
   }

@@ -19,6 +19,6 @@ void report_warning(WarningKind kind, std::string_view text);
 
 /// Wraps `sink` in the same formatting and rate limiting as report_warning(). The returned sink has
 /// its own rate limit, which it does not share with other sinks.
-[[nodiscard]] WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink);
+[[nodiscard]] WarningObserver::Sink with_rate_limit(WarningObserver::Sink sink);
 
 }  // namespace memcachedlock::detail

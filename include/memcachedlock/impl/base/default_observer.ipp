@@ -30,12 +30,12 @@ class WarningRateLimiter {
   /// Returns nullopt if the warning must be suppressed. Otherwise returns how many warnings of its
   /// kind were suppressed since the last line.
   std::optional<unsigned> admit(WarningKind kind, std::string_view text) {
-    const bool is_logged_once = kind == WarningKind::ignored_option;
-    const std::size_t max_lines = is_logged_once ? 1 : 5;
+    const bool should_log_only_once = kind == WarningKind::ignored_option;
+    const std::size_t max_lines = should_log_only_once ? 1 : 5;
     const auto now = Clock::now();
     const MutexLock lock(mutex_);
-    Window& window = windows_[kind];
-    if (!is_logged_once && now >= window.end) {
+    RateLimitWindow& window = windows_[kind];
+    if (!should_log_only_once && now >= window.end) {
       window.end = now + std::chrono::minutes(1);
       window.logged_lines.clear();
     }
@@ -44,8 +44,8 @@ class WarningRateLimiter {
     // would suggest that the outage continues, and no later line would correct that.
     const bool is_within_rate_limit =
         window.logged_lines.size() < max_lines && window.logged_lines.emplace(text).second;
-    const bool ends_outage = kind == WarningKind::locks_back && is_outage_logged_;
-    if (!is_within_rate_limit && !ends_outage) {
+    const bool ends_logged_outage = kind == WarningKind::locks_back && is_outage_logged_;
+    if (!is_within_rate_limit && !ends_logged_outage) {
       ++window.suppressed_count;
       return std::nullopt;
     }
@@ -61,13 +61,13 @@ class WarningRateLimiter {
   }
 
  private:
-  struct Window {
+  struct RateLimitWindow {
     Clock::time_point end = Clock::time_point::min();
     std::set<std::string> logged_lines;
     unsigned suppressed_count = 0;
   };
   Mutex mutex_;
-  std::map<WarningKind, Window> windows_ MCL_GUARDED_BY(mutex_);
+  std::map<WarningKind, RateLimitWindow> windows_ MCL_GUARDED_BY(mutex_);
   // Whether an outage has been logged but its end (WarningKind::locks_back) has not.
   bool is_outage_logged_ MCL_GUARDED_BY(mutex_) = false;
 };
@@ -97,7 +97,7 @@ void report_warning(WarningKind kind, std::string_view text) {
   log_to_standard_error(*line + '\n', std::chrono::milliseconds(0));
 }
 
-WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink) {
+WarningObserver::Sink with_rate_limit(WarningObserver::Sink sink) {
   auto rate_limiter = std::make_shared<PerProcess<WarningRateLimiter>>();
   return [rate_limiter, sink = std::move(sink)](WarningKind kind, std::string_view text) {
     if (const auto line = rate_limited_line(kind, text, rate_limiter->get())) sink(kind, *line);

@@ -15,11 +15,11 @@ void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds duration) noexcept;
 void notify_warning(const ClientOptions& options, WarningKind kind,
                     const std::string& text) noexcept;
-/// Reports how a waiter learned that it got the lock. `late_count` is the number of UDP
-/// notifications that arrived too late for other waiters, each of which is also reported, as
+/// Reports how a waiter learned that it got the lock. `late_notification_count` is the number of
+/// UDP notifications that arrived too late for other waiters, each of which is also reported, as
 /// GrantKind::late.
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
-                  unsigned late_count) noexcept;
+                  unsigned late_notification_count) noexcept;
 
 /// Defers this thread's observer calls until the outermost EventBuffer is destroyed. Use it while
 /// holding a mutex, because an observer may call functions that lock the same mutex.

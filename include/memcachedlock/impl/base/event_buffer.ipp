@@ -19,7 +19,7 @@ struct BufferedEvent {
   std::function<void(Observer&)> deliver;
 };
 
-thread_local int buffer_depth = 0;
+thread_local int buffer_nesting_depth = 0;
 // The observer calls that this thread has deferred. The vector is allocated only while in use,
 // because a forked child would leak the vectors of the parent's other threads.
 thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
@@ -36,22 +36,23 @@ void call_observer_safely(Observer& observer, const Deliver& deliver) noexcept {
 }
 
 void forward_to_waiting_thread(BufferedEvent event) {
-  Callbacks::of_this_thread()->add([buffered = std::move(event)] {
-    call_observer_safely(*buffered.observer, buffered.deliver);
+  Callbacks::forwarding_target()->add([buffered_event = std::move(event)] {
+    call_observer_safely(*buffered_event.observer, buffered_event.deliver);
   });
 }
 
 /// Calls `deliver` with the observer. If the call must be made later or on another thread, the data
 /// that `deliver` refers to may be gone by then. In that case, queues the result of
 /// `make_owning_copy` instead, which is an equivalent function that owns copies of its data.
-template <class Deliver, class MakeOwning>
+template <class Deliver, class MakeOwningCopy>
 void notify(const ClientOptions& options, const Deliver& deliver,
-            const MakeOwning& make_owning_copy) noexcept {
+            const MakeOwningCopy& make_owning_copy) noexcept {
   if (!options.observer) return;
-  if (buffer_depth == 0 && Callbacks::of_this_thread() == nullptr)
+  if (buffer_nesting_depth == 0 && Callbacks::forwarding_target() == nullptr)
     return call_observer_safely(*options.observer, deliver);
   try {
-    if (buffer_depth == 0) return forward_to_waiting_thread({options.observer, make_owning_copy()});
+    if (buffer_nesting_depth == 0)
+      return forward_to_waiting_thread({options.observer, make_owning_copy()});
     if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
     buffered_events->push_back({options.observer, make_owning_copy()});
   } catch (const std::exception&) {  // Out of memory, so the event is dropped.
@@ -117,29 +118,30 @@ void notify_warning(const ClientOptions& options, WarningKind kind,
 }
 
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
-                  unsigned late_count) noexcept {
+                  unsigned late_notification_count) noexcept {
   notify_with_text(options, server, [=](Observer& observer, const std::string& name) {
     observer.on_grant(name, kind);
-    for (unsigned count = 0; count < late_count; ++count) observer.on_grant(name, GrantKind::late);
+    for (unsigned count = 0; count < late_notification_count; ++count)
+      observer.on_grant(name, GrantKind::late);
   });
 }
 
-EventBuffer::EventBuffer() noexcept { ++buffer_depth; }
+EventBuffer::EventBuffer() noexcept { ++buffer_nesting_depth; }
 
 EventBuffer::~EventBuffer() {
-  assert(buffer_depth > 0);
-  if (--buffer_depth > 0 || buffered_events == nullptr) return;
+  assert(buffer_nesting_depth > 0);
+  if (--buffer_nesting_depth > 0 || buffered_events == nullptr) return;
   const std::unique_ptr<std::vector<BufferedEvent>> events(std::exchange(buffered_events, nullptr));
   const unsigned generation = process_generation();
-  for (BufferedEvent& buffered : *events) {
+  for (BufferedEvent& buffered_event : *events) {
     // If an observer has forked and this is the child, the parent delivers the remaining events.
     if (generation != process_generation()) return;
-    if (Callbacks::of_this_thread() == nullptr) {
-      call_observer_safely(*buffered.observer, buffered.deliver);
+    if (Callbacks::forwarding_target() == nullptr) {
+      call_observer_safely(*buffered_event.observer, buffered_event.deliver);
       continue;
     }
     try {
-      forward_to_waiting_thread(std::move(buffered));
+      forward_to_waiting_thread(std::move(buffered_event));
     } catch (const std::exception&) {  // Out of memory, so the event is dropped.
     }
   }

@@ -39,8 +39,8 @@ Key Key::copy(std::string_view prefix, int number) const {
   copy.placed_by_ = item_;
   copy.item_ = fmt::format("{}{}{}{}", prefix, separator, number, separator);
   const std::string_view name = std::string_view(item_).substr(prefix.size());
-  const bool has_room = copy.item_.size() + name.size() <= max_item_name_length;
-  copy.item_ += has_room ? std::string(name) : detail::to_safe_token(name, 0);
+  const bool fits_in_item_name = copy.item_.size() + name.size() <= max_item_name_length;
+  copy.item_ += fits_in_item_name ? std::string(name) : detail::to_safe_token(name, 0);
   return copy;
 }
 

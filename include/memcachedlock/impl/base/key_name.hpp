@@ -16,10 +16,10 @@ namespace memcachedlock::detail {
 /// only the digits of THREAD.
 [[nodiscard]] std::string lock_name_suffix(std::string_view scope, const Key& key);
 
-/// Extracts the lock's name from `who`, the label of a holder or waiter, to which
+/// Extracts the lock's name from `holder_label`, the label of a holder or waiter, to which
 /// lock_name_suffix() was appended. Returns "" if there is no suffix, if the name does not map to
 /// the memcached key `item`, or if it contains unprintable characters.
-[[nodiscard]] std::string parse_key_name(std::string_view who, std::string_view prefix,
+[[nodiscard]] std::string parse_key_name(std::string_view holder_label, std::string_view prefix,
                                          std::string_view item);
 
 /// Returns the locks that `text` may refer to, most likely first. `text` is either a key or a name

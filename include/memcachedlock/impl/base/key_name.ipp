@@ -45,8 +45,10 @@ std::string lock_name_suffix(std::string_view scope, const Key& key) {
   return suffix.size() <= max_suffix_size ? suffix : std::string();
 }
 
-std::string parse_key_name(std::string_view who, std::string_view prefix, std::string_view item) {
-  const std::string_view suffix = without_note(who).substr(suffix_position(who));
+std::string parse_key_name(std::string_view holder_label, std::string_view prefix,
+                           std::string_view item) {
+  const std::string_view suffix =
+      without_note(holder_label).substr(label_suffix_offset(holder_label));
   if (suffix.empty()) return {};
   std::string name = percent_decoded(suffix.substr(1));
   if (name.empty() || escape_invisible(name) != name) return {};

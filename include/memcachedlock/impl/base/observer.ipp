@@ -16,8 +16,8 @@ namespace memcachedlock {
 namespace {
 
 /// Quotes a log field's value, using `\"`, `\\` and `\xHH` as escapes.
-std::string in_quotes(std::string_view raw) {
-  const std::string text = detail::escape_invisible(raw);
+std::string in_quotes(std::string_view unescaped_text) {
+  const std::string text = detail::escape_invisible(unescaped_text);
   std::string value = "\"";
   for (std::string_view rest = text; !rest.empty(); rest.remove_prefix(1)) {
     // Keys and error messages already contain `\xHH` escapes, which must not be escaped again.
@@ -32,8 +32,9 @@ std::string in_quotes(std::string_view raw) {
 /// Quotes the text unless it is a single plain word. Server names need this because a Unix socket
 /// path may contain any byte.
 std::string quoted_if_needed(std::string_view text) {
-  const auto is_plain = [](char c) { return c > ' ' && c <= '~' && c != '"' && c != '='; };
-  return std::all_of(text.begin(), text.end(), is_plain) ? std::string(text) : in_quotes(text);
+  const auto is_safe_unquoted = [](char c) { return c > ' ' && c <= '~' && c != '"' && c != '='; };
+  return std::all_of(text.begin(), text.end(), is_safe_unquoted) ? std::string(text)
+                                                                 : in_quotes(text);
 }
 
 /// Returns the name of an enumerator. `names` must be in declaration order.
@@ -88,7 +89,7 @@ void Observer::on_warning(WarningKind /*kind*/, std::string_view /*text*/) {}
 
 WarningObserver::WarningObserver(std::shared_ptr<Observer> next, Sink sink)
     : next_(std::move(next)),
-      sink_(sink ? detail::with_limited_rate(std::move(sink)) : detail::report_warning) {}
+      sink_(sink ? detail::with_rate_limit(std::move(sink)) : detail::report_warning) {}
 WarningObserver::~WarningObserver() = default;
 
 void WarningObserver::on_event(const Event& event) {

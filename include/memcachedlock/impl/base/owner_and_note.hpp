@@ -32,18 +32,18 @@ inline std::string owner_name(std::string_view owner_field) {
 
 /// Returns the offset of the `/NAME;NOTE` suffix in a holder's or waiter's label, or the size of
 /// the label if it has no suffix.
-inline std::size_t suffix_position(std::string_view label) {
+inline std::size_t label_suffix_offset(std::string_view label) {
   return std::min(label.find('/', label.find('@')), label.size());
 }
 
 /// Returns `label` without the `;NOTE` part.
 inline std::string_view without_note(std::string_view label) {
-  return label.substr(0, label.find(';', suffix_position(label)));
+  return label.substr(0, label.find(';', label_suffix_offset(label)));
 }
 
 inline void append_note(std::string& label, std::string_view note) {
   if (note.empty()) return;
-  if (suffix_position(label) == label.size()) label += '/';
+  if (label_suffix_offset(label) == label.size()) label += '/';
   label += ';';
   label += percent_encoded(note);
 }

@@ -42,8 +42,8 @@ void in_parallel(Parts& parts, const F& action) {
     try {
       // The new thread inherits this mask, so it receives no signals.
       const SignalMask signal_mask;
-      threads.emplace_back([&action, &part, &target = helper_threads->callbacks] {
-        const Callbacks::Forwarding forwarding(target);
+      threads.emplace_back([&action, &part, &target_queue = helper_threads->callbacks] {
+        const Callbacks::Forwarding forwarding(target_queue);
         action(part);
       });
     } catch (const std::exception&) {
@@ -98,8 +98,8 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& ac
   std::vector<std::shared_ptr<PartTask>> part_tasks;
   for (const auto& part : parts) {
     part_tasks.emplace_back(std::make_shared<PartTask>())->pool = &pool_of(part);
-    part_tasks.back()->work = [&action, &part, &target = *callbacks] {
-      const Callbacks::Forwarding forwarding(target);
+    part_tasks.back()->work = [&action, &part, &target_queue = *callbacks] {
+      const Callbacks::Forwarding forwarding(target_queue);
       action(part);
     };
   }
@@ -111,16 +111,16 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& ac
     // Thread creation failed, so the calling thread runs the remaining parts.
   }
   const unsigned generation = process_generation();
-  std::size_t parts_on_pools = parts.size();
+  std::size_t pool_part_count = parts.size();
   for (std::size_t index = 0; index < parts.size() && generation == process_generation(); ++index) {
     if (part_tasks[index]->is_started.exchange(true)) continue;
-    --parts_on_pools;
+    --pool_part_count;
     part_tasks[index]->pool->cancel(part_tasks[index]);
     action(parts[index]);
   }
   // If a callback has forked and this is the child, the pool threads do not exist here and may have
   // left the callback queue locked, so leak the queue.
-  if (generation != process_generation() || !callbacks->run(parts_on_pools))
+  if (generation != process_generation() || !callbacks->run(pool_part_count))
     std::ignore = callbacks.release();
 }
 

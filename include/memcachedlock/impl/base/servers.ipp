@@ -16,7 +16,8 @@ namespace memcachedlock {
 namespace {
 
 constexpr std::uint16_t default_port = 11211;
-constexpr std::size_t max_list_size = 65'536;  // In bytes. Real server lists are far shorter.
+constexpr std::size_t max_server_list_bytes =
+    65'536;  // In bytes. Real server lists are far shorter.
 constexpr const char* no_comments_allowed_message =
     "'#' starts a comment, and a server list cannot contain comments";
 
@@ -32,8 +33,9 @@ std::size_t host_offset(std::string_view entry) {
 std::string redacted_entry(std::string_view entry) {
   constexpr std::size_t max_port_digits = 5;
   const auto host = host_offset(entry);
-  const auto bracket = entry.substr(host).starts_with('[') ? entry.find(']') : entry.npos;
-  const auto end = entry.find_first_of(":=?#", bracket != entry.npos ? bracket : host);
+  const auto closing_bracket = entry.substr(host).starts_with('[') ? entry.find(']') : entry.npos;
+  const auto end =
+      entry.find_first_of(":=?#", closing_bracket != entry.npos ? closing_bracket : host);
   if (end == entry.npos) return detail::redacted_setting(entry);
   const std::string_view rest = entry.substr(end + 1);
   const auto is_non_digit = [](char c) { return c < '0' || c > '9'; };
@@ -136,8 +138,8 @@ std::string parse_host(std::string_view entry, std::string_view text,
   std::string host = detail::lower_case(text);
   for (const char c : host) {
     // Avoid <cctype>, because the server that a key maps to must not depend on the locale.
-    const bool is_plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
-    if (!is_plain && allowed_punctuation.find(c) == std::string_view::npos)
+    const bool is_alphanumeric = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
+    if (!is_alphanumeric && allowed_punctuation.find(c) == std::string_view::npos)
       reject_server_entry(entry, "not a host name");
   }
   return host;
@@ -202,15 +204,17 @@ void reject_foreign_syntax(std::string_view entry) {
   if (entry.starts_with("--")) reject_server_entry(entry, "not a host name");
   if (name == "memcachedlock_servers")
     reject_server_entry(entry, "the value repeats the name of its variable");
-  if (const char* const cause = explain_stray_character(entry)) reject_server_entry(entry, cause);
+  if (const char* const explanation = explain_stray_character(entry))
+    reject_server_entry(entry, explanation);
 
-  const bool is_relative =
+  const bool is_relative_path =
       entry.starts_with("./") || entry.starts_with("../") || entry.starts_with("~/");
-  if (is_relative) reject_server_entry(entry, "a socket path must be absolute");
+  if (is_relative_path) reject_server_entry(entry, "a socket path must be absolute");
 
-  const bool is_inet = (name == "inet" || name == "inet6") && std::ranges::count(rest, ':') > 1;
-  const bool is_unix = name == "unix" && rest.starts_with(":/");
-  if ((is_inet || is_unix) && !rest.starts_with("://"))
+  const bool has_inet_prefix =
+      (name == "inet" || name == "inet6") && std::ranges::count(rest, ':') > 1;
+  const bool has_unix_prefix = name == "unix" && rest.starts_with(":/");
+  if ((has_inet_prefix || has_unix_prefix) && !rest.starts_with("://"))
     reject_server_entry(entry, fmt::format("remove the address family \"{}:\"", name));
 }
 
@@ -250,9 +254,9 @@ std::string ServerAddress::to_string() const {
 }
 
 std::vector<ServerAddress> parse_servers(std::string_view list) {
-  if (list.size() > max_list_size) {
+  if (list.size() > max_server_list_bytes) {
     throw InvalidServers(fmt::format("the server list is too long: {} bytes, but the limit is {}",
-                                     list.size(), max_list_size));
+                                     list.size(), max_server_list_bytes));
   }
   list = detail::strip_setting(list);
   if (is_json_or_yaml_array(list)) {
@@ -278,14 +282,14 @@ std::string detail::list_text(const std::vector<ServerAddress>& servers) {
 }
 
 std::string servers_from_environment() {
-  const char* variable = std::getenv("MEMCACHEDLOCK_SERVERS");
-  if (variable == nullptr) return "127.0.0.1:11211";
-  if (detail::strip_setting(variable).empty()) {
+  const char* server_list = std::getenv("MEMCACHEDLOCK_SERVERS");
+  if (server_list == nullptr) return "127.0.0.1:11211";
+  if (detail::strip_setting(server_list).empty()) {
     throw InvalidServers(
         "MEMCACHEDLOCK_SERVERS is set but empty: list the servers, or unset it to use "
         "127.0.0.1:11211");
   }
-  return variable;
+  return server_list;
 }
 
 }  // namespace memcachedlock

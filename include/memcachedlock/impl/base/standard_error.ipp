@@ -43,15 +43,16 @@ bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexce
 }  // namespace
 
 bool report_dropped_lines() noexcept {
-  std::atomic<unsigned>* const lines = dropped_line_count.find();
-  const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
+  std::atomic<unsigned>* const dropped_counter = dropped_line_count.find();
+  const unsigned count = dropped_counter != nullptr ? dropped_counter->exchange(0) : 0;
   if (count == 0) return true;
   std::array<char, 64> text{};
-  const auto formatted =
+  const auto format_result =
       fmt::format_to_n(text.data(), text.size(), "memcachedlock unwritten lines={}\n", count);
-  const bool written = write_line({text.data(), formatted.size}, std::chrono::milliseconds(0));
-  if (!written) *lines += count;
-  return written;
+  const bool was_written =
+      write_line({text.data(), format_result.size}, std::chrono::milliseconds(0));
+  if (!was_written) *dropped_counter += count;
+  return was_written;
 }
 
 void log_to_standard_error(std::string line, std::chrono::milliseconds timeout) {

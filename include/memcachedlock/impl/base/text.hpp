@@ -59,13 +59,13 @@ std::optional<Number> parse_number(std::string_view text) {
   return number;
 }
 
-/// Returns the string that `make` builds, or "out of memory" if it throws. That fallback fits into
-/// std::string's inline buffer and needs no allocation, so this function never throws and is safe
-/// to call in the middle of releasing a lock.
+/// Returns the string that `make_text` builds, or "out of memory" if it throws. That fallback fits
+/// into std::string's inline buffer and needs no allocation, so this function never throws and is
+/// safe to call in the middle of releasing a lock.
 template <class F>
-std::string text_or_out_of_memory(const F& make) noexcept {
+std::string text_or_out_of_memory(const F& make_text) noexcept {
   try {
-    return std::string(make());
+    return std::string(make_text());
   } catch (const std::exception&) {
     return "out of memory";
   }

@@ -63,12 +63,12 @@ std::string_view strip_setting(std::string_view text) {
 std::string malformed_setting_hint(std::string_view name, std::string_view value) {
   value = without_bom_and_newlines(value);
   const bool has_comment = value.find(" #") != value.npos || value.find("\t#") != value.npos;
-  const bool has_blanks = trimmed(value) != value;
+  const bool has_outer_whitespace = trimmed(value) != value;
   if (!has_comment && strip_setting(value) == value) return {};
 
-  const char* const problem = has_comment  ? "a trailing comment (#)"
-                              : has_blanks ? "leading or trailing whitespace"
-                                           : "surrounding quotation marks";
+  const char* const problem = has_comment            ? "a trailing comment (#)"
+                              : has_outer_whitespace ? "leading or trailing whitespace"
+                                                     : "surrounding quotation marks";
   return fmt::format("; {} has {}, which the library treats as part of the value", name, problem);
 }
 
@@ -84,10 +84,11 @@ std::string excerpt(std::string_view text) {
   constexpr std::size_t max_length = 80;
   constexpr std::size_t max_utf8_character_size = 4;
   std::size_t end = std::min(text.size(), max_length);
-  const auto is_continuation = [&] {
+  const auto is_at_continuation_byte = [&] {
     return (static_cast<unsigned char>(text[end]) & 0xc0U) == 0x80;
   };
-  while (end < text.size() && is_continuation() && max_length - end < max_utf8_character_size)
+  while (end < text.size() && is_at_continuation_byte() &&
+         max_length - end < max_utf8_character_size)
     --end;
   std::string result = escape_invisible(text.substr(0, end));
   if (end < text.size()) result += "...";
@@ -97,17 +98,18 @@ std::string excerpt(std::string_view text) {
 /// Looks for a long run of Base64 characters. A file path can also consist of those characters, but
 /// it has fewer uppercase letters.
 bool may_be_private_key(std::string_view text) {
-  constexpr int min_run_length = 60;
-  constexpr int min_capitals = 10;
-  int length = 0;
-  int capitals = 0;
+  constexpr int min_base64_run_length = 60;
+  constexpr int min_uppercase_count = 10;
+  int base64_run_length = 0;
+  int uppercase_count = 0;
   for (const char c : text) {
-    const bool is_capital = c >= 'A' && c <= 'Z';
-    ++length;
-    if (is_capital) ++capitals;
-    if (!is_capital && (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '+' && c != '/')
-      length = capitals = 0;
-    if (length >= min_run_length && capitals >= min_capitals) return true;
+    const bool is_uppercase = c >= 'A' && c <= 'Z';
+    ++base64_run_length;
+    if (is_uppercase) ++uppercase_count;
+    if (!is_uppercase && (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '+' && c != '/')
+      base64_run_length = uppercase_count = 0;
+    if (base64_run_length >= min_base64_run_length && uppercase_count >= min_uppercase_count)
+      return true;
   }
   return text.find("-----BEGIN") != std::string_view::npos || text.starts_with("pkcs11:");
 }
@@ -117,9 +119,9 @@ std::string redacted_setting(std::string_view text) {
 }
 
 std::string to_safe_token(std::string_view text, std::size_t max_length) {
-  const auto is_allowed = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
+  const auto is_safe_character = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (text.size() <= max_length && !is_digest(text) &&
-      std::all_of(text.begin(), text.end(), is_allowed)) {
+      std::all_of(text.begin(), text.end(), is_safe_character)) {
     return std::string(text);
   }
   return fmt::format("{:02x}", fmt::join(sha256(text), ""));
@@ -135,10 +137,10 @@ std::string percent_encoded(std::string_view text) {
   constexpr std::string_view safe_punctuation = "-._~/";
   std::string result;
   for (const char c : text) {
-    const bool is_plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') ||
-                          (c >= 'A' && c <= 'Z') ||
-                          safe_punctuation.find(c) != std::string_view::npos;
-    if (is_plain) {
+    const bool needs_no_escape = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') ||
+                                 (c >= 'A' && c <= 'Z') ||
+                                 safe_punctuation.find(c) != std::string_view::npos;
+    if (needs_no_escape) {
       result += c;
     } else {
       fmt::format_to(std::back_inserter(result), "%{:02X}", static_cast<unsigned char>(c));

@@ -26,25 +26,25 @@ class LoopAcquire final : public BackgroundOperation {
   LoopAcquire(LockCore& lock, LockCore::WaitTimeout limit, AsyncDriver& driver,
               AsyncAcquire::Done done)
       : keys_(lock.keys()),
-        should_throw_on_failure_(!limit),
+        throws_if_not_acquired_(!limit),
         wait_(driver.wait(limit ? limit : max_wait_of(keys_->first()))),
         done_(std::move(done)),
         new_hold_(lock.holds(), *keys_, wait_.mode),
-        overloaded_key_(join_pending_calls(*keys_, new_hold_.hold(), wait_)),
+        overloaded_lock_(join_pending_calls(*keys_, new_hold_.hold(), wait_)),
         acquire_(*keys_, new_hold_.hold(), wait_) {}
 
   [[nodiscard]] NextStep first_step() const override { return NextStep::now_at(acquire_.server()); }
   [[nodiscard]] bool skips(Server& server) const override {
-    return overloaded_key_ || server.breaker().skips(keys_->first().caller());
+    return overloaded_lock_ || server.breaker().skips(keys_->first().caller());
   }
   void take_start_ticket(std::optional<StartTicket>& ticket) const override {
-    if (!overloaded_key_)
+    if (!overloaded_lock_)
       ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (overloaded_key_ && should_throw_on_failure_) raise_overloaded(*overloaded_key_);
-    if (overloaded_key_) return std::nullopt;
+    if (overloaded_lock_ && throws_if_not_acquired_) raise_overloaded(*overloaded_lock_);
+    if (overloaded_lock_) return std::nullopt;
 
     try {
       if (const auto next_step = acquire_.step(cancelled)) return next_step;
@@ -55,7 +55,7 @@ class LoopAcquire final : public BackgroundOperation {
     }
     if (acquire_.has_succeeded()) {
       new_hold_.commit();
-    } else if (should_throw_on_failure_) {
+    } else if (throws_if_not_acquired_) {
       raise_timed_out(acquire_.blocking_lock());
     }
     return std::nullopt;
@@ -80,12 +80,12 @@ class LoopAcquire final : public BackgroundOperation {
 
  private:
   const std::shared_ptr<const LockKeys> keys_;
-  const bool should_throw_on_failure_;
+  const bool throws_if_not_acquired_;
   WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold new_hold_;
   // The key, if any, for which the acquire was rejected because of LockOptions::max_pending.
-  const std::optional<RoutedLock> overloaded_key_;
+  const std::optional<RoutedLock> overloaded_lock_;
   SetAcquire acquire_;
 };
 
@@ -158,12 +158,12 @@ class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> 
 
  private:
   void begin() override {
-    const DetachedHold detached = lock_.leave(calling_thread_, ReleaseMode::to_release);
-    outcome_ = detached.outcome;
+    const DetachedHold detached_hold = lock_.leave(calling_thread_, ReleaseMode::to_release);
+    outcome_ = detached_hold.outcome;
     try {
-      batches_.emplace(detached.leases, ReleaseOptions{});
+      batches_.emplace(detached_hold.leases, ReleaseOptions{});
     } catch (const std::bad_alloc&) {
-      outcome_ = worse_outcome(outcome_, release(detached.leases, {}));
+      outcome_ = worse_outcome(outcome_, release(detached_hold.leases, {}));
       batches_.emplace(KeyLeases(), ReleaseOptions{});
     }
   }

@@ -10,6 +10,6 @@ namespace memcachedlock::detail {
 void check_options(const LockOptions& options, LockType type);
 
 /// Throws the InvalidOption that rejects shared mode for a lock with several slots.
-[[noreturn]] void raise_shared_with_slots(int slots);
+[[noreturn]] void reject_shared_mode_with_slots(int slots);
 
 }  // namespace memcachedlock::detail

@@ -17,16 +17,16 @@ using std::chrono::milliseconds;
 
 // memcached interprets a TTL of more than 30 days as an absolute time. Rounding a lease duration up
 // to a TTL may add 2 s, so the limit is 2 s lower.
-constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
+constexpr milliseconds max_lease_duration = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
 // LockOptions::note is kept short, because it is stored with every holder and waiter of the key in
 // memcached, and each waiter reads all of them.
 constexpr std::size_t max_note_size = 200;
 
 void check_duration_option(std::string_view name, milliseconds value) {
-  if (value.count() > 0 && value <= max_lease) return;
+  if (value.count() > 0 && value <= max_lease_duration) return;
   throw InvalidOption(fmt::format(
       "LockOptions::{} is {} ms; it must be more than 0 and at most {} ms (30 days minus 2 s)",
-      name, value.count(), max_lease.count()));
+      name, value.count(), max_lease_duration.count()));
 }
 
 bool has_named_owner(const LockOptions& options, LockType type) {
@@ -57,17 +57,17 @@ void check_majority_options(const LockOptions& options, LockType type) {
     reject_majority_with("RestartGuard::off", "one restart could give a second client a majority");
   }
   // A shorter lease could expire before two servers have responded.
-  constexpr milliseconds min_majority_lease{100};
-  if (options.timeout < min_majority_lease) {
+  constexpr milliseconds min_majority_lease_duration{100};
+  if (options.timeout < min_majority_lease_duration) {
     throw InvalidOption(fmt::format(
         "LockOptions::timeout is {} ms; with LockOptions::majority it must be at least {} ms",
-        options.timeout.count(), min_majority_lease.count()));
+        options.timeout.count(), min_majority_lease_duration.count()));
   }
 }
 
 }  // namespace
 
-void raise_shared_with_slots(int slots) {
+void reject_shared_mode_with_slots(int slots) {
   throw InvalidOption(
       fmt::format("a lock with LockOptions::slots = {} cannot be acquired in shared mode; use "
                   "either slots or shared mode",
@@ -82,11 +82,12 @@ void check_options(const LockOptions& options, LockType type) {
     throw InvalidOption(fmt::format("LockOptions::slots is {}; it must be from 1 to {}",
                                     options.slots, slot_limit));
   }
-  if (options.slots > 1 && options.mode == Mode::shared) raise_shared_with_slots(options.slots);
-  if (options.at_least.count() < 0 || options.at_least > max_lease) {
+  if (options.slots > 1 && options.mode == Mode::shared)
+    reject_shared_mode_with_slots(options.slots);
+  if (options.at_least.count() < 0 || options.at_least > max_lease_duration) {
     throw InvalidOption(fmt::format(
         "LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days minus 2 s)",
-        options.at_least.count(), max_lease.count()));
+        options.at_least.count(), max_lease_duration.count()));
   }
   if (options.max_wait.count() < 0) {
     throw InvalidOption(

@@ -42,22 +42,22 @@ using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, Shar
 struct OuterAttempt {
   /// A wait that this attempt has deferred to DeferredWaits::wait().
   struct DeferredWait {
-    OrderedKeys keys;       ///< all keys to acquire, which have the same owner
-    OrderedKeys contended;  ///< the keys of the call that threw its conflict exception
+    OrderedKeys keys;            ///< all keys to acquire, which have the same owner
+    OrderedKeys contended_keys;  ///< the keys of the call that threw its conflict exception
     std::chrono::milliseconds reservation;
     CallLimits limits;
     bool is_last_attempt;  ///< no attempt follows, so wait() must throw any error itself
   };
   /// A deferred wait that preceded this attempt and did not get its locks.
   struct FailedWait {
-    OrderedKeys contended;
-    LockCore::WaitTimeout timed_out_after;  ///< empty if the cause was a deadlock or an outage
+    OrderedKeys contended_keys;
+    LockCore::WaitTimeout elapsed_timeout;  ///< empty if the cause was a deadlock or an outage
   };
   /// Where a call with a timeout or a stop token waits for a contended lock. Normally, the wait is
   /// deferred until the transaction has aborted. Once a deferred wait has timed out or been
   /// canceled, such calls wait inside the call instead, so that the transaction body gets the error
   /// and can catch it and skip the key.
-  enum class BoundedWaitPolicy { deferred, in_the_call };
+  enum class BoundedWaitPolicy { deferred, wait_inline };
 
   /// Each attempt begins with a new state, and inherits only the first three fields.
   struct State {
@@ -68,7 +68,7 @@ struct OuterAttempt {
     std::optional<DeferredWait> deferred_wait = {};
     OrderedKeys acquired_keys = {};  ///< the keys that this attempt has acquired
     /// Whether a call waited for its lock inside the transaction and reserved it for the retry.
-    bool has_reserved_lock = false;
+    bool has_reserved_lock_for_retry = false;
     bool is_last_attempt = false;  ///< run_transaction() will not retry after this attempt
     bool will_be_retried = false;  ///< run_transaction() retries after this attempt
   };
@@ -104,10 +104,9 @@ void add_keys(OrderedKeys& destination, const LockKeys& keys) {
   for (const SharedSpec& spec : keys.specs) destination.try_emplace(lock_order_key(*spec), spec);
 }
 
-bool has_all_keys(const OrderedKeys& known_keys, const LockKeys& keys) {
-  return std::ranges::all_of(keys.specs, [&](const SharedSpec& spec) {
-    return known_keys.contains(lock_order_key(*spec));
-  });
+bool contains_all_keys(const OrderedKeys& superset, const LockKeys& keys) {
+  return std::ranges::all_of(
+      keys.specs, [&](const SharedSpec& spec) { return superset.contains(lock_order_key(*spec)); });
 }
 
 std::shared_ptr<const LockKeys> to_lock_keys(const OrderedKeys& keys) {
@@ -122,31 +121,31 @@ std::shared_ptr<const LockKeys> to_lock_keys(const OrderedKeys& keys) {
 /// Returns nullopt if all keys were acquired.
 std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
     const OuterAttempt::DeferredWait& wait) {
-  LockCore::WaitTimeout limit = wait.limits.time_left();
+  LockCore::WaitTimeout wait_timeout = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
   for (const auto& [order_key, spec] : wait.keys) {
     // Release any key that is still reserved from an earlier attempt. Holding it while waiting for
     // a key that sorts before it would violate the lock order and could deadlock.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
     if (const auto key_max_wait = max_wait_of(*spec))
-      limit = std::min(*key_max_wait, limit.value_or(*key_max_wait));
+      wait_timeout = std::min(*key_max_wait, wait_timeout.value_or(*key_max_wait));
     reservation = std::min(reservation, spec->options.timeout);
   }
 
-  LockCore key_set(to_lock_keys(wait.keys));
-  if (!key_set.lock_within(limit, wait.limits.stop))
-    return OuterAttempt::FailedWait{wait.contended, limit};
+  LockCore multi_key_lock(to_lock_keys(wait.keys));
+  if (!multi_key_lock.lock_within(wait_timeout, wait.limits.stop))
+    return OuterAttempt::FailedWait{wait.contended_keys, wait_timeout};
 
-  const bool holds_all_keys = key_set.owns_lock();
-  key_set.reserve(reservation);
+  const bool holds_all_keys = multi_key_lock.owns_lock();
+  multi_key_lock.reserve(reservation);
   if (holds_all_keys) return std::nullopt;
-  return OuterAttempt::FailedWait{wait.contended, std::nullopt};
+  return OuterAttempt::FailedWait{wait.contended_keys, std::nullopt};
 }
 
-/// Returns whether `wait` timed out after at least the LockOptions::max_wait of `wanted_keys`.
-bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& wanted_keys) {
-  const LockCore::WaitTimeout max_wait = max_wait_of(wanted_keys.first());
-  return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
+/// Returns whether `wait` timed out after at least the LockOptions::max_wait of `requested_keys`.
+bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& requested_keys) {
+  const LockCore::WaitTimeout max_wait = max_wait_of(requested_keys.first());
+  return max_wait && wait.elapsed_timeout && *max_wait <= *wait.elapsed_timeout;
 }
 
 }  // namespace
@@ -160,8 +159,9 @@ void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->will_be_re
 bool is_last_outer_attempt() {
   const auto attempts = outer_attempts_of_this_thread();
   if (attempts.empty()) return false;
-  const auto innermost = std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
-  return innermost && innermost->state.lock()->is_last_attempt;
+  const auto innermost_attempt =
+      std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
+  return innermost_attempt && innermost_attempt->state.lock()->is_last_attempt;
 }
 
 void note_outer_lock(LockRef held) {
@@ -184,14 +184,14 @@ bool was_key_used_by_earlier_attempt(const LockSpec& spec) {
 
 void note_outer_reservation() {
   if (const auto attempt = sole_outer_attempt_of_thread())
-    attempt->state.lock()->has_reserved_lock = true;
+    attempt->state.lock()->has_reserved_lock_for_retry = true;
 }
 
 OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
                      const CallLimits& limits, bool is_last_attempt) {
   const auto attempt = sole_outer_attempt_of_thread();
   if (!attempt) return OuterWait::now;
-  const LockKeys& wanted_keys = *contended.core().keys();
+  const LockKeys& requested_keys = *contended.core().keys();
   const auto state = attempt->state.lock();
 
   // A deferred wait is still outstanding. So an earlier call threw its conflict exception to abort
@@ -199,15 +199,16 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
   // may never abort, in which case DeferredWaits::wait() never runs. This call therefore waits for
   // the lock itself.
   if (state->deferred_wait) {
-    if (!has_all_keys(state->deferred_wait->contended, wanted_keys)) return OuterWait::now;
+    if (!contains_all_keys(state->deferred_wait->contended_keys, requested_keys))
+      return OuterWait::now;
     state->deferred_wait.reset();
     return OuterWait::now_and_run;
   }
 
   // The deferred wait for these keys has just failed, and deferring again would fail the same way.
-  if (state->failed_wait && has_all_keys(state->failed_wait->contended, wanted_keys)) {
+  if (state->failed_wait && contains_all_keys(state->failed_wait->contended_keys, requested_keys)) {
     const auto failed_wait = std::exchange(state->failed_wait, std::nullopt);
-    if (!has_used_up_max_wait(*failed_wait, wanted_keys)) return OuterWait::now;
+    if (!has_used_up_max_wait(*failed_wait, requested_keys)) return OuterWait::now;
     raise_if_any_guarded(contended);
     raise_timed_out(contended.core().routed_lock());
   }
@@ -218,26 +219,27 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
   // that can time out or be canceled therefore waits here if a deferred wait has already failed
   // that way, or if this is the last attempt.
   const bool can_time_out_or_cancel =
-      max_wait_of(wanted_keys.first()) || limits.deadline || limits.stop.stop_possible();
-  const bool body_may_skip_keys =
-      state->bounded_wait_policy == OuterAttempt::BoundedWaitPolicy::in_the_call;
-  if (can_time_out_or_cancel && (body_may_skip_keys || is_last_attempt)) return OuterWait::now;
+      max_wait_of(requested_keys.first()) || limits.deadline || limits.stop.stop_possible();
+  const bool policy_requires_inline_wait =
+      state->bounded_wait_policy == OuterAttempt::BoundedWaitPolicy::wait_inline;
+  if (can_time_out_or_cancel && (policy_requires_inline_wait || is_last_attempt))
+    return OuterWait::now;
 
   // The deferred wait acquires its keys as one set, which has a single owner, so drop the keys of
   // other owners. If no key is left, this owner has locked nothing yet and can wait here without a
   // deadlock.
   OrderedKeys keys = state->acquired_keys;
   std::erase_if(keys, [&](const auto& item) {
-    return item.second->options.owner != wanted_keys.first().options.owner;
+    return item.second->options.owner != requested_keys.first().options.owner;
   });
   if (keys.empty()) return OuterWait::now;
 
   // If this is the last attempt, reserve only the contended keys. The library will not retry, but
   // the application may have a retry loop of its own.
   OrderedKeys contended_keys;
-  add_keys(contended_keys, wanted_keys);
+  add_keys(contended_keys, requested_keys);
   if (is_last_attempt) keys.clear();
-  add_keys(keys, wanted_keys);
+  add_keys(keys, requested_keys);
   state->deferred_wait = {std::move(keys), std::move(contended_keys), reservation, limits,
                           is_last_attempt};
   return OuterWait::later;
@@ -259,34 +261,34 @@ void DeferredWaits::wait() {
   // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
   // transaction is retried, because one DeferredWaits may serve many transactions, and
   // `max_pending` must be able to reject a new one.
-  if (previous_state.will_be_retried || previous_state.has_reserved_lock ||
+  if (previous_state.will_be_retried || previous_state.has_reserved_lock_for_retry ||
       previous_state.deferred_wait) {
     previous_state.earlier_attempt_keys.merge(previous_state.acquired_keys);
     if (previous_state.deferred_wait)
       previous_state.earlier_attempt_keys.merge(
-          detail::OrderedKeys(previous_state.deferred_wait->contended));
+          detail::OrderedKeys(previous_state.deferred_wait->contended_keys));
     attempt_->state.lock()->earlier_attempt_keys = std::move(previous_state.earlier_attempt_keys);
   }
 
   // Carry `bounded_wait_policy` over only if the previous attempt reserved a lock, because the next
   // attempt is then certain to be a retry of the same transaction. A new transaction starts with
   // the default policy.
-  if (previous_state.has_reserved_lock)
+  if (previous_state.has_reserved_lock_for_retry)
     attempt_->state.lock()->bounded_wait_policy = previous_state.bounded_wait_policy;
   if (!previous_state.deferred_wait) return;
 
   try {
     auto failed_wait = detail::acquire_and_reserve(*previous_state.deferred_wait);
     const auto state = attempt_->state.lock();
-    if (failed_wait && failed_wait->timed_out_after)
-      state->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
+    if (failed_wait && failed_wait->elapsed_timeout)
+      state->bounded_wait_policy = BoundedWaitPolicy::wait_inline;
     state->failed_wait = std::move(failed_wait);
   } catch (const Error& error) {
     // If the transaction will be retried, swallow the error. The retry gets the same error from its
     // call to the wrapped function, which is where the application expects to catch it.
     if (previous_state.deferred_wait->is_last_attempt) throw;
     if (detail::is_instance_of<Cancelled>(error))
-      attempt_->state.lock()->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
+      attempt_->state.lock()->bounded_wait_policy = BoundedWaitPolicy::wait_inline;
   }
 }
 

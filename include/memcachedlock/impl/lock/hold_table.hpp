@@ -19,12 +19,12 @@ using ThreadToken = std::shared_ptr<const void>;
 
 /// Selects which holds (successful acquires) a thread may release or inspect. An application may
 /// lock an object in thread A and pass the object to thread B, which unlocks it. To support this,
-/// `own_or_handed_over` lets B use the hold of A. The fallback is disabled once several threads
+/// `own_or_transferred` lets B use the hold of A. The fallback is disabled once several threads
 /// have competed for the object as for a mutex, because B could then release a lock that A still
 /// needs.
 enum class HoldFilter {
   own,                ///< the holds that the thread acquired, and those that belong to no thread
-  own_or_handed_over  ///< like `own`, but falls back to another thread's hold
+  own_or_transferred  ///< like `own`, but falls back to another thread's hold
 };
 
 /// The leases of a hold (a successful acquire) that was just removed from its HoldTable. They are
@@ -33,7 +33,7 @@ enum class HoldFilter {
 struct DetachedHold {
   /// The leases that the caller must release or reserve. Null for keys that need neither.
   SmallArray<std::shared_ptr<KeyLease>> leases;
-  /// The worst release result (such as `lost`) among the keys that are null in `leases`.
+  /// The worst release result (such as `lost_key_names`) among the keys that are null in `leases`.
   Release outcome = Release::released;
   OwnerId owner;
   bool was_acquired_async = false;
@@ -55,30 +55,31 @@ class HoldTable {
   void move_all_holds_from(HoldTable& other) noexcept;
   /// Like move_all_holds_from(), but takes only the holds that the calling thread may use.
   void move_own_holds_from(HoldTable& other) noexcept;
-  void open_to_all_threads() noexcept;
+  void clear_thread_ownership() noexcept;
 
   /// Removes the most recent hold that `thread` may release. Returns nullopt if there is none.
   [[nodiscard]] std::optional<DetachedHold> leave(const LockKeys& keys, const ThreadToken& thread,
                                                   ReleaseMode release_mode) noexcept;
 
-  /// Locks the table's mutex and calls `f(hold, is_in_use)`. `hold` is the most recent hold that
-  /// `thread` may use, or null. `is_in_use` says whether any thread of this process holds the lock
-  /// object.
+  /// Locks the table's mutex and calls `f(hold, is_held_by_any_thread)`. `hold` is the most recent
+  /// hold that `thread` may use, or null. `is_held_by_any_thread` says whether any thread of this
+  /// process holds the lock object.
   template <class F>
   auto visit(const ThreadToken& thread, HoldFilter filter, const F& f) {
-    const auto holds = holds_.lock();
-    const auto hold = holds->find(holds->held, thread, filter);
-    const bool is_in_use = !std::ranges::all_of(holds->held, &LockHold::is_inherited);
-    return f(hold != holds->held.end() ? &*hold : nullptr, is_in_use);
+    const auto state = state_.lock();
+    const auto hold = state->find(state->active_holds, thread, filter);
+    const bool is_held_by_any_thread =
+        !std::ranges::all_of(state->active_holds, &LockHold::is_inherited);
+    return f(hold != state->active_holds.end() ? &*hold : nullptr, is_held_by_any_thread);
   }
   /// Returns the keys whose leases had been lost when `thread` last released this LockSet.
   [[nodiscard]] const std::vector<std::string>& lost_keys(const LockKeys& keys,
                                                           const ThreadToken& thread);
   /// Returns a shared-mode copy of `keys`, which is created on the first call and then cached.
-  [[nodiscard]] std::shared_ptr<const LockKeys> as_shared(const LockKeys& keys);
+  [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_shared_mode(const LockKeys& keys);
 
  private:
-  using List = std::list<LockHold>;  // most recent first
+  using HoldList = std::list<LockHold>;  // most recent first
   class WaitForOtherThreads;
 
   /// A thread that waits for other threads to release the lock object.
@@ -88,13 +89,13 @@ class HoldTable {
   };
 
   struct State {
-    [[nodiscard]] List::iterator find(List& holds, const ThreadToken& thread,
-                                      HoldFilter filter) const noexcept;
-    void open_to_all_threads() noexcept;
+    [[nodiscard]] HoldList::iterator find(HoldList& candidates, const ThreadToken& thread,
+                                          HoldFilter filter) const noexcept;
+    void clear_thread_ownership() noexcept;
     void wake_first_waiting_thread() const;
 
-    List held;
-    List reusable_holds;  // Released holds, which later acquires reuse to avoid allocating.
+    HoldList active_holds;
+    HoldList reusable_holds;  // Released holds, which later acquires reuse to avoid allocating.
     std::list<Waiter> waiters;
     unsigned acquiring_thread_count = 0;  // the number of threads with an acquire in progress
     // Whether an acquire ever began while another thread held the object or was acquiring it.
@@ -103,7 +104,7 @@ class HoldTable {
     std::shared_ptr<const LockKeys> shared_mode_keys;
   };
 
-  ForkGuarded<State> holds_;
+  ForkGuarded<State> state_;
 };
 
 /// The hold that an acquire in progress will add to the table if it succeeds. Other threads see it
@@ -118,7 +119,7 @@ class HoldTable::NewHold {
   NewHold(const NewHold&) = delete;
   NewHold& operator=(const NewHold&) = delete;
 
-  [[nodiscard]] LockHold& hold() noexcept { return hold_.front(); }
+  [[nodiscard]] LockHold& hold() noexcept { return staged_hold_.front(); }
   /// Returns whether this is a reentrant acquire of an object that the thread already holds.
   [[nodiscard]] bool is_reentry() const noexcept { return is_reentry_; }
   /// Returns whether threads have used the lock object at the same time, as they use a mutex.
@@ -135,18 +136,18 @@ class HoldTable::NewHold {
 
  private:
   friend class WaitForOtherThreads;
-  void commit(State& holds) noexcept;
-  [[nodiscard]] bool conflicts_with_other_hold(const State& holds, bool was_granted);
+  void commit(State& state) noexcept;
+  [[nodiscard]] bool conflicts_with_other_hold(const State& state, bool has_memcached_lock);
 
   HoldTable& table_;
   const LockKeys& keys_;
   // Whether the hold will belong to the calling thread. False for an asynchronous acquire, and if
   // LockOptions::owner names another owner.
-  const bool is_thread_owned_;
+  const bool is_hold_thread_owned_;
   bool is_reentry_ = false;
   bool is_used_concurrently_ = false;
   // A list with just the new hold, which commit() splices into the table without allocating.
-  List hold_;
+  HoldList staged_hold_;
 };
 
 }  // namespace memcachedlock::detail

@@ -21,19 +21,21 @@ const std::vector<std::string> no_lost_keys;
 
 }  // namespace
 
-HoldTable::List::iterator HoldTable::State::find(List& holds, const ThreadToken& thread,
-                                                 HoldFilter filter) const noexcept {
-  const auto own_hold = std::ranges::find_if(holds, [&](const LockHold& hold) {
+HoldTable::HoldList::iterator HoldTable::State::find(HoldList& candidates,
+                                                     const ThreadToken& thread,
+                                                     HoldFilter filter) const noexcept {
+  const auto own_hold = std::ranges::find_if(candidates, [&](const LockHold& hold) {
     const auto holder_thread = hold.thread.lock();
     return holder_thread == nullptr || holder_thread == thread;
   });
-  const bool was_handed_over =
-      own_hold == holds.end() && filter == HoldFilter::own_or_handed_over && !is_used_concurrently;
-  return was_handed_over ? holds.begin() : own_hold;
+  const bool may_use_other_threads_hold = own_hold == candidates.end() &&
+                                          filter == HoldFilter::own_or_transferred &&
+                                          !is_used_concurrently;
+  return may_use_other_threads_hold ? candidates.begin() : own_hold;
 }
 
-void HoldTable::State::open_to_all_threads() noexcept {
-  for (LockHold& hold : held) {
+void HoldTable::State::clear_thread_ownership() noexcept {
+  for (LockHold& hold : active_holds) {
     hold.thread.reset();
     for (const KeyHold& key : hold.keys) {
       if (key.kind == KeyHold::Kind::acquired) key.lease->self_wait.is_holder_thread_known = false;
@@ -47,35 +49,36 @@ void HoldTable::State::wake_first_waiting_thread() const {
 }
 
 void HoldTable::move_all_holds_from(HoldTable& other) noexcept {
-  State moved_state = std::exchange(*other.holds_.lock(), {});
-  moved_state.open_to_all_threads();
-  *holds_.lock() = std::move(moved_state);
+  State moved_state = std::exchange(*other.state_.lock(), {});
+  moved_state.clear_thread_ownership();
+  *state_.lock() = std::move(moved_state);
 }
 
 void HoldTable::move_own_holds_from(HoldTable& other) noexcept {
   State moved_state;
   {
     const auto thread = existing_thread_token();
-    const auto holds = other.holds_.lock();
+    const auto state = other.state_.lock();
     const auto next_usable_hold = [&] {
-      return holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
+      return state->find(state->active_holds, thread, HoldFilter::own_or_transferred);
     };
-    for (auto hold = next_usable_hold(); hold != holds->held.end(); hold = next_usable_hold()) {
-      moved_state.held.splice(moved_state.held.end(), holds->held, hold);
+    for (auto hold = next_usable_hold(); hold != state->active_holds.end();
+         hold = next_usable_hold()) {
+      moved_state.active_holds.splice(moved_state.active_holds.end(), state->active_holds, hold);
     }
-    holds->wake_first_waiting_thread();
+    state->wake_first_waiting_thread();
   }
-  moved_state.open_to_all_threads();
-  *holds_.lock() = std::move(moved_state);
+  moved_state.clear_thread_ownership();
+  *state_.lock() = std::move(moved_state);
 }
 
-void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
+void HoldTable::clear_thread_ownership() noexcept { state_.lock()->clear_thread_ownership(); }
 
 std::optional<DetachedHold> HoldTable::leave(const LockKeys& keys, const ThreadToken& thread,
                                              ReleaseMode release_mode) noexcept {
-  const auto holds = holds_.lock();
-  const auto hold = holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
-  if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
+  const auto state = state_.lock();
+  const auto hold = state->find(state->active_holds, thread, HoldFilter::own_or_transferred);
+  if (hold == state->active_holds.end() || hold->is_inherited()) return std::nullopt;
   const Release outcome = hold->leave(release_mode);
   hold->unregister_pending_calls();
   // The released hold is kept for reuse. For a LockSet, it also remembers its thread and its
@@ -84,32 +87,32 @@ std::optional<DetachedHold> HoldTable::leave(const LockKeys& keys, const ThreadT
   for (KeyHold& key : hold->keys) {
     if (!keys.is_set || !key.is_locked()) key = {};
   }
-  holds->reusable_holds.splice(holds->reusable_holds.begin(), holds->held, hold);
-  holds->wake_first_waiting_thread();
+  state->reusable_holds.splice(state->reusable_holds.begin(), state->active_holds, hold);
+  state->wake_first_waiting_thread();
   return DetachedHold{std::move(hold->leases_to_release), outcome, std::move(hold->owner),
                       hold->is_acquired_async};
 }
 
 const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
                                                      const ThreadToken& thread) {
-  const auto holds = holds_.lock();
-  const auto hold = holds->find(holds->reusable_holds, thread, HoldFilter::own_or_handed_over);
-  if (hold == holds->reusable_holds.end()) return no_lost_keys;
-  std::vector<std::string> lost;
+  const auto state = state_.lock();
+  const auto hold = state->find(state->reusable_holds, thread, HoldFilter::own_or_transferred);
+  if (hold == state->reusable_holds.end()) return no_lost_keys;
+  std::vector<std::string> lost_key_names;
   for (std::size_t index = 0; index < hold->keys.size(); ++index) {
     const auto& lease = hold->keys[index].lease;
-    if (lease && lease->was_lost()) lost.push_back(keys.specs[index]->key.given());
+    if (lease && lease->was_lost()) lost_key_names.push_back(keys.specs[index]->key.given());
   }
-  if (lost != hold->lost_keys) hold->lost_keys = std::move(lost);
+  if (lost_key_names != hold->lost_keys) hold->lost_keys = std::move(lost_key_names);
   return hold->lost_keys;
 }
 
-std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
-  if (auto cached = holds_.lock()->shared_mode_keys) return cached;
-  auto shared_keys = std::make_shared<LockKeys>();
-  *shared_keys = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
-  std::ranges::transform(keys.specs, shared_keys->specs.begin(), &LockSpec::as_shared);
-  return holds_.lock()->shared_mode_keys = std::move(shared_keys);
+std::shared_ptr<const LockKeys> HoldTable::keys_in_shared_mode(const LockKeys& keys) {
+  if (auto cached_keys = state_.lock()->shared_mode_keys) return cached_keys;
+  auto shared_mode_copy = std::make_shared<LockKeys>();
+  *shared_mode_copy = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
+  std::ranges::transform(keys.specs, shared_mode_copy->specs.begin(), &LockSpec::as_shared);
+  return state_.lock()->shared_mode_keys = std::move(shared_mode_copy);
 }
 
 /// Unless LockOptions::owner is set, the owner of an asynchronous acquire is the lock object
@@ -117,17 +120,17 @@ std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
 HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
     : table_(table),
       keys_(keys),
-      is_thread_owned_(wait_mode != WaitMode::event_loop && !keys.first().has_shared_owner()) {
+      is_hold_thread_owned_(wait_mode != WaitMode::event_loop && !keys.first().has_shared_owner()) {
   const LockSpec& spec = keys.first();
-  const ThreadToken thread = is_thread_owned_ ? this_thread_token() : existing_thread_token();
-  const auto holds = table.holds_.lock();
-  std::erase_if(holds->held, [](const LockHold& hold) { return hold.is_inherited(); });
-  const auto outer_hold = holds->find(holds->held, thread, HoldFilter::own);
-  is_reentry_ = outer_hold != holds->held.end();
+  const ThreadToken thread = is_hold_thread_owned_ ? this_thread_token() : existing_thread_token();
+  const auto state = table.state_.lock();
+  std::erase_if(state->active_holds, [](const LockHold& hold) { return hold.is_inherited(); });
+  const auto outer_hold = state->find(state->active_holds, thread, HoldFilter::own);
+  is_reentry_ = outer_hold != state->active_holds.end();
   // If this is a reentrant acquire, the calling thread becomes the owner of the existing holds that
   // belong to no thread, such as those of a thread that has exited.
-  for (LockHold& hold : holds->held) {
-    if (is_reentry_ && is_thread_owned_ && !hold.is_acquired_async && hold.thread.expired())
+  for (LockHold& hold : state->active_holds) {
+    if (is_reentry_ && is_hold_thread_owned_ && !hold.is_acquired_async && hold.thread.expired())
       hold.thread = thread;
   }
   if (is_reentry_ && !spec.is_reentrant()) {
@@ -137,92 +140,93 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
                                         spec.key.text()));
   }
 
-  auto fresh_hold = holds->find(holds->reusable_holds, thread, HoldFilter::own);
-  if (fresh_hold == holds->reusable_holds.end())
-    fresh_hold = holds->reusable_holds.emplace(fresh_hold);
-  fresh_hold->prepare(keys.specs.size());
-  fresh_hold->thread = is_thread_owned_ ? thread : nullptr;
-  fresh_hold->is_acquired_async = wait_mode == WaitMode::event_loop;
-  fresh_hold->is_exclusive = spec.capacity == exclusive;
+  auto staged_hold = state->find(state->reusable_holds, thread, HoldFilter::own);
+  if (staged_hold == state->reusable_holds.end())
+    staged_hold = state->reusable_holds.emplace(staged_hold);
+  staged_hold->prepare(keys.specs.size());
+  staged_hold->thread = is_hold_thread_owned_ ? thread : nullptr;
+  staged_hold->is_acquired_async = wait_mode == WaitMode::event_loop;
+  staged_hold->is_exclusive = spec.capacity == exclusive;
   if (is_reentry_) {
-    fresh_hold->owner = outer_hold->owner;
+    staged_hold->owner = outer_hold->owner;
     for (std::size_t index = 0; index < keys.specs.size(); ++index) {
-      if (!outer_hold->keys[index].is_locked()) fresh_hold->keys[index] = outer_hold->keys[index];
+      if (!outer_hold->keys[index].is_locked()) staged_hold->keys[index] = outer_hold->keys[index];
     }
-  } else if (fresh_hold->is_acquired_async && !spec.has_shared_owner()) {
-    if (!holds->async_owner) holds->async_owner = std::make_unique<OwnerId>(OwnerId::unique());
-    fresh_hold->owner = *holds->async_owner;
+  } else if (staged_hold->is_acquired_async && !spec.has_shared_owner()) {
+    if (!state->async_owner) state->async_owner = std::make_unique<OwnerId>(OwnerId::unique());
+    staged_hold->owner = *state->async_owner;
   } else {
-    fresh_hold->owner = spec.options.owner.resolved();
+    staged_hold->owner = spec.options.owner.resolved();
   }
 
-  hold_.splice(hold_.begin(), holds->reusable_holds, fresh_hold);
-  if (!is_reentry_ && (!holds->held.empty() || holds->acquiring_thread_count > 0))
-    holds->is_used_concurrently = true;
-  is_used_concurrently_ = holds->is_used_concurrently;
-  if (is_thread_owned_) ++holds->acquiring_thread_count;
+  staged_hold_.splice(staged_hold_.begin(), state->reusable_holds, staged_hold);
+  if (!is_reentry_ && (!state->active_holds.empty() || state->acquiring_thread_count > 0))
+    state->is_used_concurrently = true;
+  is_used_concurrently_ = state->is_used_concurrently;
+  if (is_hold_thread_owned_) ++state->acquiring_thread_count;
 }
 
 HoldTable::NewHold::~NewHold() {
-  if (hold_.empty() || !is_thread_owned_) return;
+  if (staged_hold_.empty() || !is_hold_thread_owned_) return;
   hold().unregister_pending_calls();
   std::ranges::fill(hold().keys, KeyHold{});
   hold().thread.reset();
-  const auto holds = table_.holds_.lock();
-  --holds->acquiring_thread_count;
-  holds->reusable_holds.splice(holds->reusable_holds.end(), hold_);
+  const auto state = table_.state_.lock();
+  --state->acquiring_thread_count;
+  state->reusable_holds.splice(state->reusable_holds.end(), staged_hold_);
 }
 
-void HoldTable::NewHold::commit() noexcept { commit(*table_.holds_.lock()); }
+void HoldTable::NewHold::commit() noexcept { commit(*table_.state_.lock()); }
 
-void HoldTable::NewHold::commit(State& holds) noexcept {
+void HoldTable::NewHold::commit(State& state) noexcept {
   assert(std::ranges::none_of(hold().keys,
                               [](const KeyHold& key) { return key.kind == KeyHold::Kind::none; }));
   hold().generation = process_generation();
-  if (is_thread_owned_) --holds.acquiring_thread_count;
+  if (is_hold_thread_owned_) --state.acquiring_thread_count;
   for (const KeyHold& key : hold().keys) {
-    if (is_thread_owned_ && key.kind == KeyHold::Kind::acquired) register_thread_lease(key.lease);
+    if (is_hold_thread_owned_ && key.kind == KeyHold::Kind::acquired)
+      register_thread_lease(key.lease);
   }
   for (const auto& call : hold().pending_calls) {
     if (call && keys_.first().is_reentrant()) call->allow_reentry();
   }
-  holds.held.splice(holds.held.begin(), hold_);
+  state.active_holds.splice(state.active_holds.begin(), staged_hold_);
 }
 
 /// Returns whether another hold on this lock object conflicts with the new one. If memcached has
-/// granted the new hold (`was_granted`), a hold whose lease was lost does not conflict, just as it
-/// would not block another process.
-bool HoldTable::NewHold::conflicts_with_other_hold(const State& holds, bool was_granted) {
-  return std::ranges::any_of(holds.held, [&](const LockHold& other) {
+/// granted the new hold (`has_memcached_lock`), a hold whose lease was lost does not conflict, just
+/// as it would not block another process.
+bool HoldTable::NewHold::conflicts_with_other_hold(const State& state, bool has_memcached_lock) {
+  return std::ranges::any_of(state.active_holds, [&](const LockHold& other) {
     return (hold().is_exclusive || other.is_exclusive) && !other.is_inherited() &&
-           !(was_granted && other.is_lost());
+           !(has_memcached_lock && other.is_lost());
   });
 }
 
 /// Waits in FIFO order until no hold of another thread conflicts with the new hold.
 class HoldTable::WaitForOtherThreads final : public Operation {
  public:
-  WaitForOtherThreads(NewHold& new_hold, const WaitContext& wait, bool was_granted)
-      : new_hold_(new_hold), wait_(wait), was_granted_(was_granted) {
-    const auto holds = new_hold_.table_.holds_.lock();
+  WaitForOtherThreads(NewHold& new_hold, const WaitContext& wait, bool has_memcached_lock)
+      : new_hold_(new_hold), wait_(wait), had_memcached_lock_(has_memcached_lock) {
+    const auto state = new_hold_.table_.state_.lock();
     const unsigned generation = process_generation();
-    std::erase_if(holds->waiters,
+    std::erase_if(state->waiters,
                   [&](const Waiter& waiter) { return waiter.generation != generation; });
-    queue_position_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
+    queue_position_ = state->waiters.insert(state->waiters.end(), {wait.wake, generation});
   }
   ~WaitForOtherThreads() override {
-    const auto holds = new_hold_.table_.holds_.lock();
-    holds->waiters.erase(queue_position_);
-    holds->wake_first_waiting_thread();
+    const auto state = new_hold_.table_.state_.lock();
+    state->waiters.erase(queue_position_);
+    state->wake_first_waiting_thread();
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (const auto holds = new_hold_.table_.holds_.lock();
-        queue_position_ == holds->waiters.begin() &&
-        !new_hold_.conflicts_with_other_hold(*holds, was_granted_)) {
-      if (!was_granted_) new_hold_.commit(*holds);
-      result =
-          was_granted_ ? NewHold::CommitResult::acquire_again : NewHold::CommitResult::committed;
+    if (const auto state = new_hold_.table_.state_.lock();
+        queue_position_ == state->waiters.begin() &&
+        !new_hold_.conflicts_with_other_hold(*state, had_memcached_lock_)) {
+      if (!had_memcached_lock_) new_hold_.commit(*state);
+      result = had_memcached_lock_ ? NewHold::CommitResult::acquire_again
+                                   : NewHold::CommitResult::committed;
       return std::nullopt;
     }
     const RoutedLock lock(new_hold_.keys_.specs[0]);
@@ -237,7 +241,7 @@ class HoldTable::WaitForOtherThreads final : public Operation {
  private:
   NewHold& new_hold_;
   const WaitContext& wait_;
-  const bool was_granted_;
+  const bool had_memcached_lock_;
   std::list<Waiter>::iterator queue_position_;
 };
 
@@ -245,25 +249,25 @@ class HoldTable::WaitForOtherThreads final : public Operation {
 /// memcached has granted, so that they do not block other processes. It then returns
 /// `acquire_again`.
 HoldTable::NewHold::CommitResult HoldTable::NewHold::commit_when_no_conflict(ThreadDriver& driver) {
-  const bool was_granted = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
+  const bool has_memcached_lock = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {
-    const auto holds = table_.holds_.lock();
-    const bool may_conflict = is_thread_owned_ && !is_reentry_ &&
+    const auto state = table_.state_.lock();
+    const bool may_conflict = is_hold_thread_owned_ && !is_reentry_ &&
                               keys_.first().options.on_unavailable == OnUnavailable::proceed;
-    if (!may_conflict || (!conflicts_with_other_hold(*holds, was_granted) &&
-                          (was_granted || holds->waiters.empty()))) {
-      commit(*holds);
+    if (!may_conflict || (!conflicts_with_other_hold(*state, has_memcached_lock) &&
+                          (has_memcached_lock || state->waiters.empty()))) {
+      commit(*state);
       return CommitResult::committed;
     }
   }
-  if (was_granted) {
+  if (has_memcached_lock) {
     (void)hold().leave(ReleaseMode::to_release);
     (void)release(std::exchange(hold().leases_to_release, {}),
                   {.await = Await::if_contended, .honor_at_least = false});
     hold().prepare(keys_.specs.size());
     is_used_concurrently_ = true;
   }
-  WaitForOtherThreads wait(*this, driver.wait(), was_granted);
+  WaitForOtherThreads wait(*this, driver.wait(), has_memcached_lock);
   driver.run(wait);
   return wait.result;
 }

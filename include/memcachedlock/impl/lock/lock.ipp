@@ -88,8 +88,9 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
 
 void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
   if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
-  const RoutedLock routed = lock->core().routed_lock();
-  routed.warn(WarningKind::wrong_result, "{}{}", text, key_suffix_for_message(routed->key.text()));
+  const RoutedLock routed_lock = lock->core().routed_lock();
+  routed_lock.warn(WarningKind::wrong_result, "{}{}", text,
+                   key_suffix_for_message(routed_lock->key.text()));
 } catch (const std::exception&) {  // Out of memory, so the warning is dropped.
 }
 

@@ -42,17 +42,17 @@ namespace {
 // Acquire
 
 void LockCore::lock(AccessMode access, const std::stop_token& stop) {
-  const auto blocking_key = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
-  if (!blocking_key) return;
+  const auto blocking_lock = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
+  if (!blocking_lock) return;
 
   // A background thread of the library never waits for a lock, because it may be the thread that
   // has to renew the holder's lease.
-  if (Scheduler::is_background()) raise_would_deadlock(*blocking_key);
-  raise_timed_out(*blocking_key);
+  if (Scheduler::is_background()) raise_would_deadlock(*blocking_lock);
+  raise_timed_out(*blocking_lock);
 }
 
 bool LockCore::try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop) {
-  return !acquire(access, limit, stop, OnOverload::report_as_held);
+  return !acquire(access, limit, stop, OnOverload::fail_as_if_contended);
 }
 
 bool LockCore::lock_within(WaitTimeout limit, const std::stop_token& stop) {
@@ -76,18 +76,18 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
   ThreadDriver driver(limit, stop);
   HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
-  if (auto overloaded_key = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
-    if (on_overload == OnOverload::raise) raise_overloaded(*overloaded_key);
-    return overloaded_key;
+  if (auto overloaded_lock = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
+    if (on_overload == OnOverload::raise) raise_overloaded(*overloaded_lock);
+    return overloaded_lock;
   }
 
   const bool is_fail_open = keys->first().is_fail_open();
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
-  const auto give_up = [&](RoutedLock blocking_key) {
+  const auto give_up = [&](RoutedLock blocking_lock) {
     // Without a timeout, an acquire gives up only in a background thread, which must not wait.
-    if (!limit) raise_would_deadlock(blocking_key);
-    return blocking_key;
+    if (!limit) raise_would_deadlock(blocking_lock);
+    return blocking_lock;
   };
   std::optional<Turns> turns;
   if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_reentry())
@@ -101,8 +101,9 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
     // detection, because it ends by itself. If threads share this lock object, continuing would not
     // help either, because commit_when_no_conflict() below would still make them wait for each
     // other.
-    const bool may_deadlock = !driver.wait().deadline && !new_hold.is_used_concurrently();
-    if (is_fail_open && may_deadlock) acquire.enable_deadlock_detection();
+    const bool deadlock_detection_can_help =
+        !driver.wait().deadline && !new_hold.is_used_concurrently();
+    if (is_fail_open && deadlock_detection_can_help) acquire.enable_deadlock_detection();
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
@@ -125,8 +126,8 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
 std::shared_ptr<const LockKeys> LockCore::keys_in_mode(AccessMode access) const {
   if (access == AccessMode::as_configured) return keys_;
   const LockOptions& options = keys_->first().options;
-  if (options.slots > 1) raise_shared_with_slots(options.slots);
-  return options.mode == Mode::shared ? keys_ : holds_.as_shared(*keys_);
+  if (options.slots > 1) reject_shared_mode_with_slots(options.slots);
+  return options.mode == Mode::shared ? keys_ : holds_.keys_in_shared_mode(*keys_);
 }
 
 // Release
@@ -134,9 +135,9 @@ std::shared_ptr<const LockKeys> LockCore::keys_in_mode(AccessMode access) const 
 Release LockCore::release() {
   const ErrnoSaver errno_saver;
   const NoCancellation no_cancellation;
-  const DetachedHold detached = leave(existing_thread_token(), ReleaseMode::to_release);
-  return worse_outcome(detached.outcome,
-                       detail::release(detached.leases, {.await = Await::always}));
+  const DetachedHold detached_hold = leave(existing_thread_token(), ReleaseMode::to_release);
+  return worse_outcome(detached_hold.outcome,
+                       detail::release(detached_hold.leases, {.await = Await::always}));
 }
 
 /// Unlike release(), unlock() returns no result, so it need not wait for memcached's response, and
@@ -155,23 +156,23 @@ void LockCore::unlock() noexcept {
 }
 
 DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode) {
-  auto detached = holds_.leave(*keys_, thread, release_mode);
-  if (!detached) raise_not_held(keys_->first());
-  return *std::move(detached);
+  auto detached_hold = holds_.leave(*keys_, thread, release_mode);
+  if (!detached_hold) raise_not_held(keys_->first());
+  return *std::move(detached_hold);
 }
 
 /// The FailFastScope makes a release fail at once if its server has failed to respond within the
 /// last second. If several lock objects are destroyed in a row while the server is unresponsive,
 /// only the first one therefore waits for the network timeout.
 void LockCore::release_all() noexcept {
-  holds_.open_to_all_threads();
-  while (const auto detached = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
+  holds_.clear_thread_ownership();
+  while (const auto detached_hold = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
     const ErrnoSaver errno_saver;
     const NoCancellation no_cancellation;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
     (void)detail::release(
-        detached->leases,
-        {.await = detached->was_acquired_async ? Await::never : Await::if_contended,
+        detached_hold->leases,
+        {.await = detached_hold->was_acquired_async ? Await::never : Await::if_contended,
          .warn_of_loss = true});
   }
 }
@@ -187,20 +188,20 @@ void LockCore::reserve(std::chrono::milliseconds time) {
   const ErrnoSaver errno_saver;
   if (keys_->first().is_majority())
     throw InvalidOption("a lock with LockOptions::majority cannot be reserved");
-  const DetachedHold detached = leave(existing_thread_token(), ReleaseMode::to_reserve);
+  const DetachedHold detached_hold = leave(existing_thread_token(), ReleaseMode::to_reserve);
   std::optional<FailFastScope> scope;
-  if (detached.leases.size() > 1) scope.emplace(Clock::now());
-  for (const auto& lease : detached.leases) {
+  if (detached_hold.leases.size() > 1) scope.emplace(Clock::now());
+  for (const auto& lease : detached_hold.leases) {
     if (!lease) continue;
     if (!lease->is_held()) lease->warn_if_lost();
-    reserve_for_owner(detached.owner, lease, time);
+    reserve_for_owner(detached_hold.owner, lease, time);
   }
 }
 
 // While the lock is held
 
 void LockCore::waive_at_least() noexcept {
-  holds_.visit(existing_thread_token(), HoldFilter::own_or_handed_over,
+  holds_.visit(existing_thread_token(), HoldFilter::own_or_transferred,
                [](const LockHold* hold, bool) {
                  if (hold == nullptr) return;
                  for (const KeyHold& key : hold->keys) {
@@ -210,7 +211,7 @@ void LockCore::waive_at_least() noexcept {
 }
 
 SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread) const {
-  return holds_.visit(thread, HoldFilter::own_or_handed_over, [&](const LockHold* hold, bool) {
+  return holds_.visit(thread, HoldFilter::own_or_transferred, [&](const LockHold* hold, bool) {
     if (hold == nullptr || hold->is_inherited()) raise_not_held(keys_->first());
     SmallArray<std::shared_ptr<KeyLease>> key_leases(hold->keys.size());
     std::ranges::transform(hold->keys, key_leases.begin(), [](const KeyHold& key) {
@@ -236,15 +237,16 @@ bool LockCore::owns_lock() const {
 
 std::shared_ptr<LeaseView> LockCore::lease() const {
   return holds_.visit(
-      existing_thread_token(), HoldFilter::own_or_handed_over, [&](LockHold* hold, bool is_in_use) {
+      existing_thread_token(), HoldFilter::own_or_transferred,
+      [&](LockHold* hold, bool is_held_by_any_thread) {
         if (hold != nullptr) return hold->lease_view(*keys_);
-        return is_in_use ? make_unheld_lease(*keys_, FencingToken::refused()) : nullptr;
+        return is_held_by_any_thread ? make_unheld_lease(*keys_, FencingToken::refused()) : nullptr;
       });
 }
 
 RoutedLock LockCore::routed_lock() const noexcept {
   return holds_.visit(
-      existing_thread_token(), HoldFilter::own_or_handed_over, [&](const LockHold* hold, bool) {
+      existing_thread_token(), HoldFilter::own_or_transferred, [&](const LockHold* hold, bool) {
         const bool has_lease = hold != nullptr && hold->keys[0].lease;
         return has_lease ? hold->keys[0].lease->routed_lock() : RoutedLock(keys_->specs[0]);
       });

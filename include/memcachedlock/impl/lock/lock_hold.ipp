@@ -55,18 +55,18 @@ bool LockHold::is_lost() const {
 std::shared_ptr<LeaseView> LockHold::lease_view(const LockKeys& lock_keys) {
   if (keys.size() == 1 && (keys[0].lease || !lock_keys.is_set)) return keys[0].lease;
   if (!multi_key_lease) {
-    std::vector<SetLease::KeyWithLease> parts;
+    std::vector<SetLease::KeyWithLease> keys_with_leases;
     for (std::size_t index = 0; index < keys.size(); ++index)
-      parts.push_back({lock_keys.specs[index], keys[index].lease});
-    multi_key_lease = std::make_shared<SetLease>(std::move(parts), FencingToken{});
+      keys_with_leases.push_back({lock_keys.specs[index], keys[index].lease});
+    multi_key_lease = std::make_shared<SetLease>(std::move(keys_with_leases), FencingToken{});
   }
   return multi_key_lease;
 }
 
 std::shared_ptr<LeaseView> make_unheld_lease(const LockKeys& keys, FencingToken token) {
-  std::vector<SetLease::KeyWithLease> parts;
-  for (const SharedSpec& spec : keys.specs) parts.push_back({spec, nullptr});
-  return std::make_shared<SetLease>(std::move(parts), token);
+  std::vector<SetLease::KeyWithLease> keys_with_leases;
+  for (const SharedSpec& spec : keys.specs) keys_with_leases.push_back({spec, nullptr});
+  return std::make_shared<SetLease>(std::move(keys_with_leases), token);
 }
 
 }  // namespace memcachedlock::detail

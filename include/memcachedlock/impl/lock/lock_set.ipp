@@ -13,8 +13,8 @@ namespace memcachedlock {
 using detail::LockCore;
 
 struct LockSet::State {
-  State(std::shared_ptr<const detail::LockKeys> set, std::vector<std::string> key_names)
-      : keys(std::move(key_names)), core(std::move(set)) {}
+  State(std::shared_ptr<const detail::LockKeys> lock_keys, std::vector<std::string> key_names)
+      : keys(std::move(key_names)), core(std::move(lock_keys)) {}
   const std::vector<std::string> keys;
   LockCore core;
 };
@@ -26,8 +26,8 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, L
 
 LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys,
                  const LockOptions& options, LockType type, detail::FirstLease first_lease) {
-  auto set = detail::make_key_set(client.cluster_, keys, options, type, first_lease);
-  state_ = std::make_unique<State>(std::move(set), std::move(keys));
+  auto lock_keys = detail::make_key_set(client.cluster_, keys, options, type, first_lease);
+  state_ = std::make_unique<State>(std::move(lock_keys), std::move(keys));
 }
 
 LockSet::LockSet(LockSet&& other) noexcept { *this = std::move(other); }
@@ -41,7 +41,7 @@ LockSet& LockSet::operator=(LockSet&& other) noexcept {
   if (this == &other) return *this;
   if (state_) core().release_all();
   state_ = std::move(other.state_);
-  if (state_) core().holds().open_to_all_threads();
+  if (state_) core().holds().clear_thread_ownership();
   return *this;
 }
 

@@ -45,7 +45,7 @@ class ReadAheadTask final : public Scheduler::Task {
 ///
 /// `keys` starts with the key being waited for. At most Server::max_locks_per_request keys are
 /// read.
-inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
+inline void read_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replica_count = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> locks_by_server;
   for (std::size_t index = 1;

@@ -61,9 +61,9 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   // with_zlock() may start with a short (provisional) lease that is extended later. A large set
   // takes several requests to acquire, so multiply that lease by the number of requests. Otherwise,
   // the first key could expire before the last one is held.
-  const auto request_count =
+  const auto acquire_request_count =
       static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
-  if (first_lease.is_provisional) first_lease.length *= request_count;
+  if (first_lease.is_provisional) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(by_item.size()), true};

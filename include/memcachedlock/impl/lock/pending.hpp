@@ -19,6 +19,6 @@ namespace memcachedlock::detail {
 /// Call this when a multi-key acquire holds some keys and waits for `contended_lock`. If the server
 /// of `contended_lock` is slow, this may open its circuit breaker, so that fail-open locks bypass
 /// the server.
-void note_multi_key_wait(const RoutedLock& contended_lock);
+void bypass_server_if_slow(const RoutedLock& contended_lock);
 
 }  // namespace memcachedlock::detail

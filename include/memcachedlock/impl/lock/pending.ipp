@@ -16,18 +16,20 @@ namespace {
 /// the key.
 PendingCall::Limit pending_limit_for(const LockSpec& spec, const OwnerId& owner) {
   if (spec.options.max_pending == 0 || !spec.is_reentrant()) return PendingCall::Limit::applies;
-  const bool was_admitted =
+  const bool was_admitted_before =
       was_key_used_by_earlier_attempt(spec) || ReentryTable::instance().has(spec, owner);
-  return was_admitted ? PendingCall::Limit::waived : PendingCall::Limit::applies;
+  return was_admitted_before ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
 
 /// Makes fail-open locks bypass a slow server by opening its circuit breaker. Does so if a round
-/// trip takes at least `timeout_fraction` of the network timeout, and the calls for the key are
-/// queuing because of that latency (PROTOCOL.md, "Circuit breaker").
-void open_breaker_if_server_is_slow(const RoutedLock& contended_lock, double timeout_fraction) {
+/// trip takes at least `network_timeout_fraction` of the network timeout, and the calls for the key
+/// are queuing because of that latency (PROTOCOL.md, "Circuit breaker").
+void open_breaker_if_server_is_slow(const RoutedLock& contended_lock,
+                                    double network_timeout_fraction) {
   Server& server = contended_lock.server();
-  const Clock::duration round_trip = server.round_trips().smoothed();
-  const bool is_slow = round_trip >= timeout_fraction * server.options().operation_timeout;
+  const Clock::duration round_trip_time = server.round_trips().smoothed();
+  const bool is_slow =
+      round_trip_time >= network_timeout_fraction * server.options().operation_timeout;
   if (!contended_lock->is_fail_open() || !is_slow || !contended_lock.is_slowed_by_server()) return;
 
   const auto breaker_scope = contended_lock->breaker_scope();
@@ -35,7 +37,7 @@ void open_breaker_if_server_is_slow(const RoutedLock& contended_lock, double tim
       CircuitBreaker::State::slow,
       Unavailable(fmt::format(
           "{} responds too slowly for the queue of \"{}\": a round trip takes {} ms", server.name(),
-          contended_lock->key.text(), round_trip / std::chrono::milliseconds(1))));
+          contended_lock->key.text(), round_trip_time / std::chrono::milliseconds(1))));
   LocalQueue::wake(*contended_lock);
 }
 
@@ -67,7 +69,7 @@ std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hol
 /// acquire keeps its earlier keys locked while it waits, so other calls queue up behind those keys
 /// too. All application threads can then be blocked, spread over many keys, before any one key
 /// reaches `max_pending`.
-void note_multi_key_wait(const RoutedLock& contended_lock) {
+void bypass_server_if_slow(const RoutedLock& contended_lock) {
   if (contended_lock->options.max_pending > 0)
     open_breaker_if_server_is_slow(contended_lock, 1.0 / 3);
 }

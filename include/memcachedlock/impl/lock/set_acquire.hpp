@@ -60,16 +60,16 @@ class SetAcquire final : public Operation {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
   struct KeyAcquireState {
-    std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
-    KeyAcquire* acquire = nullptr;  ///< points into `storage`; null unless in progress
-    bool is_skipped = false;        ///< an outer acquire continued without this key
+    std::variant<NoAcquire, SingleAcquire, MajorityAcquire> acquire_storage;
+    KeyAcquire* acquire = nullptr;  ///< points into `acquire_storage`; null unless in progress
+    bool is_unprotected = false;    ///< an outer acquire continued without this key
   };
 
   std::optional<NextStep> begin_next_key();
-  void begin_key_acquire(std::size_t key);
+  void begin_key_acquire(std::size_t key_index);
   std::optional<NextStep> prefetch();
   std::optional<NextStep> step_current_key(bool cancelled);
-  std::optional<NextStep> continue_wait_for_key(NextStep next_step);
+  std::optional<NextStep> keep_waiting_for_current_key(NextStep next_step);
   std::optional<NextStep> begin_extension();
   std::optional<NextStep> step_extension();
   std::optional<NextStep> finish();
@@ -79,15 +79,15 @@ class SetAcquire final : public Operation {
   /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
   /// proceeds without the current key.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
-  /// Periodically calls look_ahead(), which reads the keys after the current one so that the leases
+  /// Periodically calls read_ahead(), which reads the keys after the current one so that the leases
   /// of crashed holders are timed concurrently. Returns the time of the next read.
   Clock::time_point read_ahead_if_due();
   void schedule_extension(const KeyHold& key);
-  [[nodiscard]] bool needs_final_extension() const;
+  [[nodiscard]] bool needs_extension_before_return() const;
   [[nodiscard]] bool are_acquired_leases_valid() const;
-  void end_key_acquire(std::size_t key) noexcept;
-  void end_key_acquires_from(std::size_t key) noexcept;
-  Server* release_prefetched(std::size_t key, Server& target_server) noexcept;
+  void end_key_acquire(std::size_t key_index) noexcept;
+  void end_key_acquires_from(std::size_t key_index) noexcept;
+  Server* release_prefetched(std::size_t key_index, Server& target_server) noexcept;
   void clear_hold() noexcept;
   void roll_back() noexcept;
 
@@ -114,7 +114,7 @@ class SetAcquire final : public Operation {
   std::optional<Extension> extension_;
   std::optional<ReleaseOperation> rollback_release_;
   Clock::time_point paused_until_{};
-  bool has_restarted_after_timeout_ = false;
+  bool has_restarted_past_deadline_ = false;
   bool should_detect_deadlocks_ = false;
   std::optional<DeadlockWatch> deadlock_watch_;  // detects deadlocks on the current key
 };

@@ -31,8 +31,9 @@ bool is_lease_partly_used(const KeyHold& key) {
 
 SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait)
     : keys_(keys), hold_(hold), wait_(wait), key_states_(keys.specs.size()) {
-  for (std::size_t key = 0; key < key_states_.size(); ++key) {
-    key_states_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
+  for (std::size_t key_index = 0; key_index < key_states_.size(); ++key_index) {
+    key_states_[key_index].is_unprotected =
+        hold_.keys[key_index].kind == KeyHold::Kind::unprotected;
   }
   const auto first_step = begin_next_key();
   server_ = first_step ? first_step->server : &blocking_lock().server();
@@ -80,40 +81,42 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
 /// Starts the acquires of all remaining keys at once, so that the uncontended keys on one server
 /// share a single round trip. The keys of a majority lock are started one at a time.
 std::optional<NextStep> SetAcquire::begin_next_key() {
-  while (current_key_index_ < key_states_.size() && key_states_[current_key_index_].is_skipped)
+  while (current_key_index_ < key_states_.size() && key_states_[current_key_index_].is_unprotected)
     ++current_key_index_;
   if (current_key_index_ == key_states_.size())
-    return needs_final_extension() ? begin_extension() : finish();
+    return needs_extension_before_return() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_for_current_key_ = false;
   const KeyAcquireState& key_state = key_states_[current_key_index_];
   if (key_state.acquire != nullptr) return NextStep::now_at(key_state.acquire->server());
 
-  const std::size_t end_key =
+  const std::size_t batch_end_index =
       keys_.first().is_majority() ? current_key_index_ + 1 : key_states_.size();
-  for (std::size_t key = current_key_index_; key < end_key; ++key) begin_key_acquire(key);
+  for (std::size_t key_index = current_key_index_; key_index < batch_end_index; ++key_index)
+    begin_key_acquire(key_index);
   key_acquires_started_at_ = key_state.acquire->started();
-  if (end_key - current_key_index_ > 1) phase_ = Phase::prefetch;
+  if (batch_end_index - current_key_index_ > 1) phase_ = Phase::prefetch;
   return NextStep{key_acquires_started_at_, &key_state.acquire->server()};
 }
 
 /// Returns whether the leases must be extended before the acquire returns. The holder of a
 /// fail-closed lock is promised a lease of the full `timeout`, but the keys that were acquired
 /// first have used up part of theirs during the wait (PROTOCOL.md, "Rules of leases").
-bool SetAcquire::needs_final_extension() const {
+bool SetAcquire::needs_extension_before_return() const {
   if (has_waited_for_any_key_ && key_states_.size() > 1) return true;
-  const bool may_be_partly_used = has_waited_for_any_key_ || keys_.first().is_majority();
-  return may_be_partly_used && std::ranges::any_of(hold_.keys, is_lease_partly_used);
+  const bool lease_may_be_partly_used = has_waited_for_any_key_ || keys_.first().is_majority();
+  return lease_may_be_partly_used && std::ranges::any_of(hold_.keys, is_lease_partly_used);
 }
 
-void SetAcquire::begin_key_acquire(std::size_t key) {
-  KeyAcquireState& key_state = key_states_[key];
-  const SharedSpec& spec = keys_.specs[key];
-  if (key_state.is_skipped) return;
+void SetAcquire::begin_key_acquire(std::size_t key_index) {
+  KeyAcquireState& key_state = key_states_[key_index];
+  const SharedSpec& spec = keys_.specs[key_index];
+  if (key_state.is_unprotected) return;
   if (spec->is_majority()) {
-    key_state.acquire = &key_state.storage.emplace<MajorityAcquire>(spec, hold_.owner, wait_);
+    key_state.acquire =
+        &key_state.acquire_storage.emplace<MajorityAcquire>(spec, hold_.owner, wait_);
   } else {
-    key_state.acquire = &key_state.storage.emplace<SingleAcquire>(spec, hold_.owner, wait_);
+    key_state.acquire = &key_state.acquire_storage.emplace<SingleAcquire>(spec, hold_.owner, wait_);
   }
 }
 
@@ -121,7 +124,7 @@ void SetAcquire::begin_key_acquire(std::size_t key) {
 std::optional<NextStep> SetAcquire::prefetch() {
   if (prefetch_batches_.empty()) {
     for (KeyAcquireState& key_state : std::span(key_states_).subspan(current_key_index_)) {
-      auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
+      auto* const acquire = std::get_if<SingleAcquire>(&key_state.acquire_storage);
       Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
       if (contender != nullptr) group_of(acquire->server(), prefetch_batches_).push_back(contender);
     }
@@ -158,7 +161,7 @@ std::optional<NextStep> SetAcquire::step_current_key(bool cancelled) {
   }
   if (turns_ != nullptr) turns_->after_step(current_key_index_, acquire, next_step);
   if (next_step && should_detect_deadlocks_) next_step = watch_for_deadlock(*next_step);
-  if (next_step) return continue_wait_for_key(*next_step);
+  if (next_step) return keep_waiting_for_current_key(*next_step);
 
   deadlock_watch_.reset();
   if (acquire.result().kind == KeyHold::Kind::none) {
@@ -173,7 +176,7 @@ std::optional<NextStep> SetAcquire::step_current_key(bool cancelled) {
   return begin_next_key();
 }
 
-std::optional<NextStep> SetAcquire::continue_wait_for_key(NextStep next_step) {
+std::optional<NextStep> SetAcquire::keep_waiting_for_current_key(NextStep next_step) {
   KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
   if (!std::exchange(is_waiting_for_current_key_, true))
     end_key_acquires_from(current_key_index_ + 1);
@@ -185,7 +188,7 @@ std::optional<NextStep> SetAcquire::continue_wait_for_key(NextStep next_step) {
   // that this wait does not block keys on other servers.
   if (restart_guard_end) return release_all_and_restart(*restart_guard_end);
 
-  if (acquire.is_contended()) note_multi_key_wait(acquire.blocking_lock());
+  if (acquire.is_contended()) bypass_server_if_slow(acquire.blocking_lock());
   next_step.due =
       std::min<Clock::time_point>({next_step.due, next_extension_at_, Clock::now() + max_sleep});
   return next_step;
@@ -207,12 +210,13 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
 Clock::time_point SetAcquire::read_ahead_if_due() {
   if (current_key_index_ + 1 == key_states_.size() && !keys_.first().is_majority())
     return Clock::time_point::max();
-  constexpr auto period = Backoff::max_pause_of_first_waiter;
-  const auto due = std::max(key_acquires_started_at_ + period / 4, last_read_ahead_at_ + period);
+  constexpr auto read_ahead_period = Backoff::max_pause_of_first_waiter;
+  const auto due = std::max(key_acquires_started_at_ + read_ahead_period / 4,
+                            last_read_ahead_at_ + read_ahead_period);
   if (Clock::now() < due) return due;
-  look_ahead(std::span(keys_.specs).subspan(current_key_index_));
+  read_ahead(std::span(keys_.specs).subspan(current_key_index_));
   last_read_ahead_at_ = Clock::now();
-  return last_read_ahead_at_ + period;
+  return last_read_ahead_at_ + read_ahead_period;
 }
 
 void SetAcquire::schedule_extension(const KeyHold& key) {
@@ -290,38 +294,39 @@ std::optional<NextStep> SetAcquire::release_all_and_restart(Clock::time_point re
   if (current_key_index_ < key_states_.size())
     key_states_[current_key_index_].acquire->give_up(GiveUp::lost);
   roll_back();
-  if (std::exchange(has_restarted_after_timeout_, wait_.has_deadline_passed())) return std::nullopt;
+  if (std::exchange(has_restarted_past_deadline_, wait_.has_deadline_passed())) return std::nullopt;
   phase_ = Phase::pause;
   paused_until_ = restart_at;
   return NextStep::now_at(*server_);
 }
 
-void SetAcquire::end_key_acquire(std::size_t key) noexcept {
-  KeyAcquireState& key_state = key_states_[key];
+void SetAcquire::end_key_acquire(std::size_t key_index) noexcept {
+  KeyAcquireState& key_state = key_states_[key_index];
   if (key_state.acquire == nullptr) return;
   if (wait_.mode == WaitMode::event_loop) key_state.acquire->abandon();
   key_state.acquire = nullptr;
-  key_state.storage.emplace<NoAcquire>();
+  key_state.acquire_storage.emplace<NoAcquire>();
 }
 
-/// Ends the unfinished acquires of the keys from index `key` on, and releases any of these keys
+/// Ends the unfinished acquires of the keys from `key_index` on, and releases any of these keys
 /// that were already granted, so that other clients can get them at once.
-void SetAcquire::end_key_acquires_from(std::size_t key) noexcept {
+void SetAcquire::end_key_acquires_from(std::size_t key_index) noexcept {
   if (wait_.mode != WaitMode::event_loop) {
-    for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
+    for (Server* server = server_; server != nullptr;)
+      server = release_prefetched(key_index, *server);
   }
-  for (; key < key_states_.size(); ++key) end_key_acquire(key);
+  for (; key_index < key_states_.size(); ++key_index) end_key_acquire(key_index);
 }
 
 /// The initial batch (prefetch()) requests all keys at once, so it may get a key although an
 /// earlier one is contended. Holding such a key during the wait could deadlock. This function
-/// releases those on `target_server`, from index `key` on. Returns another server that still has
+/// releases those on `target_server`, from `key_index` on. Returns another server that still has
 /// such keys, or null.
-Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) noexcept try {
+Server* SetAcquire::release_prefetched(std::size_t key_index, Server& target_server) noexcept try {
   std::vector<Contender*> granted_contenders;
   Server* next_server = nullptr;
-  for (KeyAcquireState& key_state : std::span(key_states_).subspan(key)) {
-    auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
+  for (KeyAcquireState& key_state : std::span(key_states_).subspan(key_index)) {
+    auto* const acquire = std::get_if<SingleAcquire>(&key_state.acquire_storage);
     Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
     if (contender == nullptr) continue;
     if (&acquire->server() == &target_server) {
@@ -363,8 +368,8 @@ std::optional<NextStep> SetAcquire::step_roll_back() {
 void SetAcquire::clear_hold() noexcept {
   if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked))
     (void)hold_.leave(ReleaseMode::to_release);
-  for (std::size_t key = 0; key < key_states_.size(); ++key) {
-    if (!key_states_[key].is_skipped) hold_.keys[key] = {};
+  for (std::size_t key_index = 0; key_index < key_states_.size(); ++key_index) {
+    if (!key_states_[key_index].is_unprotected) hold_.keys[key_index] = {};
   }
 }
 

@@ -22,10 +22,13 @@ class SetLease final : public LeaseView {
     std::shared_ptr<KeyLease> lease;  ///< null if the caller does not have this key
   };
   /// `token_for_unheld_keys` is the fencing token to report for keys without a lease.
-  SetLease(std::vector<KeyWithLease> parts, FencingToken token_for_unheld_keys)
-      : parts_(std::move(parts)), token_for_unheld_keys_(token_for_unheld_keys) {}
+  SetLease(std::vector<KeyWithLease> keys_with_leases, FencingToken token_for_unheld_keys)
+      : keys_with_leases_(std::move(keys_with_leases)),
+        token_for_unheld_keys_(token_for_unheld_keys) {}
 
-  [[nodiscard]] const LockSpec& spec() const noexcept override { return *parts_.front().spec; }
+  [[nodiscard]] const LockSpec& spec() const noexcept override {
+    return *keys_with_leases_.front().spec;
+  }
   [[nodiscard]] bool is_held() const override;
   [[nodiscard]] std::chrono::milliseconds remaining() const override;
   [[nodiscard]] FencingToken single_fencing_token() const override;
@@ -38,7 +41,7 @@ class SetLease final : public LeaseView {
   void waive_at_least() noexcept override;
 
  private:
-  const std::vector<KeyWithLease> parts_;
+  const std::vector<KeyWithLease> keys_with_leases_;
   const FencingToken token_for_unheld_keys_;
   const unsigned process_generation_ = process_generation();
   Mutex mutex_;

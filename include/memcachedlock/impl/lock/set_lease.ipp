@@ -18,48 +18,51 @@ void raise_unknown_key(std::string_view key) {
 }
 
 bool SetLease::is_held() const {
-  return std::ranges::all_of(
-      parts_, [](const KeyWithLease& part) { return part.lease && part.lease->is_held(); });
+  return std::ranges::all_of(keys_with_leases_, [](const KeyWithLease& key_with_lease) {
+    return key_with_lease.lease && key_with_lease.lease->is_held();
+  });
 }
 
 milliseconds SetLease::remaining() const {
-  milliseconds shortest = milliseconds::max();
-  for (const KeyWithLease& part : parts_) {
-    shortest = std::min(shortest, part.lease ? part.lease->remaining() : milliseconds(0));
+  milliseconds min_remaining = milliseconds::max();
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    min_remaining = std::min(
+        min_remaining, key_with_lease.lease ? key_with_lease.lease->remaining() : milliseconds(0));
   }
-  return shortest;
+  return min_remaining;
 }
 
 FencingToken SetLease::single_fencing_token() const {
-  if (parts_.size() == 1 || token_for_unheld_keys_) return token_of(spec().key.given());
+  if (keys_with_leases_.size() == 1 || token_for_unheld_keys_) return token_of(spec().key.given());
   throw InvalidKey(
       fmt::format("this lease covers {} keys, each with its own fencing token; specify the key",
-                  parts_.size()));
+                  keys_with_leases_.size()));
 }
 
 FencingToken SetLease::token_of(std::string_view key) const {
-  for (const KeyWithLease& part : parts_) {
-    if (part.spec->key.given() == key)
-      return part.lease ? part.lease->single_fencing_token() : token_for_unheld_keys_;
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (key_with_lease.spec->key.given() == key)
+      return key_with_lease.lease ? key_with_lease.lease->single_fencing_token()
+                                  : token_for_unheld_keys_;
   }
   raise_unknown_key(key);
 }
 
 std::map<std::string, FencingToken> SetLease::fencing_tokens() const {
   std::map<std::string, FencingToken> tokens;
-  for (const KeyWithLease& part : parts_) {
-    if (part.lease) {
-      tokens.merge(part.lease->fencing_tokens());
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (key_with_lease.lease) {
+      tokens.merge(key_with_lease.lease->fencing_tokens());
     } else {
-      tokens.emplace(part.spec->key.given(), token_for_unheld_keys_);
+      tokens.emplace(key_with_lease.spec->key.given(), token_for_unheld_keys_);
     }
   }
   return tokens;
 }
 
 bool SetLease::is_reporting_loss() const {
-  return std::ranges::any_of(parts_, [](const KeyWithLease& part) {
-    return part.lease && part.lease->is_reporting_loss();
+  return std::ranges::any_of(keys_with_leases_, [](const KeyWithLease& key_with_lease) {
+    return key_with_lease.lease && key_with_lease.lease->is_reporting_loss();
   });
 }
 
@@ -67,23 +70,26 @@ bool SetLease::is_reporting_loss() const {
 /// prefers one that expired while the thread was blocked trying to lock it a second time. That
 /// self-deadlock is the root cause, and the other keys expired only because the thread was blocked.
 const char* SetLease::loss_advice() const noexcept {
-  const KeyLease* lost = nullptr;
-  for (const KeyWithLease& part : parts_) {
-    if (!part.lease || part.lease->is_inherited() || !part.lease->was_lost()) continue;
-    if (lost == nullptr || part.lease->self_wait.advice != nullptr) lost = part.lease.get();
+  const KeyLease* lost_lease = nullptr;
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (!key_with_lease.lease || key_with_lease.lease->is_inherited() ||
+        !key_with_lease.lease->was_lost())
+      continue;
+    if (lost_lease == nullptr || key_with_lease.lease->self_wait.advice != nullptr)
+      lost_lease = key_with_lease.lease.get();
   }
-  return lost != nullptr ? lost->loss_advice() : short_lease_advice;
+  return lost_lease != nullptr ? lost_lease->loss_advice() : short_lease_advice;
 }
 
 void SetLease::warn_if_lost() noexcept {
-  for (const KeyWithLease& part : parts_) {
-    if (part.lease) part.lease->warn_if_lost();
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (key_with_lease.lease) key_with_lease.lease->warn_if_lost();
   }
 }
 
 void SetLease::waive_at_least() noexcept {
-  for (const KeyWithLease& part : parts_) {
-    if (part.lease) part.lease->waive_at_least();
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (key_with_lease.lease) key_with_lease.lease->waive_at_least();
   }
 }
 
@@ -100,8 +106,8 @@ std::stop_token SetLease::lost() {
   // a lease is already lost. The source is stored in the member only after all registrations have
   // succeeded, so that every token that a caller gets covers all keys, even if on_loss() throws.
   const std::stop_source source;
-  for (const KeyWithLease& part : parts_) {
-    if (part.lease) part.lease->on_loss(source);
+  for (const KeyWithLease& key_with_lease : keys_with_leases_) {
+    if (key_with_lease.lease) key_with_lease.lease->on_loss(source);
   }
   const MutexLock lock(mutex_);
   if (!loss_stop_source_) loss_stop_source_.emplace(source);

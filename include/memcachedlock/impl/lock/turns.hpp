@@ -38,16 +38,16 @@ class Turns {
 
   /// Call this before the first step of the acquire of the key with the given index.
   void before_acquire(std::size_t index, KeyAcquire& acquire) {
-    if (turn_first_needed_at_) backdate_acquire(index, acquire);
+    if (turn_first_needed_at_) backdate_acquire_start(index, acquire);
   }
-  /// Call this after each step of a key's acquire. `next` is what the step returned, and is nullopt
-  /// if the acquire has finished.
+  /// Call this after each step of a key's acquire. `next_step` is what the step returned, and is
+  /// nullopt if the acquire has finished.
   void after_step(std::size_t index, const KeyAcquire& acquire,
-                  const std::optional<NextStep>& next) {
+                  const std::optional<NextStep>& next_step) {
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_turn_if_free(index);
     } else if (turn_first_needed_at_) {
-      end_unneeded_turns(index, next);
+      end_unneeded_turns(index, next_step);
     }
   }
   /// For each key that could not be locked in memcached, waits for this call's turn to run without
@@ -61,14 +61,14 @@ class Turns {
   enum class TurnWaitResult { did_not_wait, waited, cancelled };
 
   void wait_behind_earlier_calls();
-  void backdate_acquire(std::size_t index, KeyAcquire& acquire);
+  void backdate_acquire_start(std::size_t index, KeyAcquire& acquire);
   void take_turn_if_free(std::size_t index);
-  void end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next) const;
+  void end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next_step) const;
   [[nodiscard]] bool wait_for_all_turns();
   [[nodiscard]] bool needs_turn(std::size_t index) const;
   /// Takes the key's turn (the right to run without the lock during an outage) if the call needs
-  /// it. If another call has the turn, waits until `until` at the latest.
-  TurnWaitResult wait_for_turn(std::size_t index, Clock::time_point until);
+  /// it. If another call has the turn, waits until `wait_deadline` at the latest.
+  TurnWaitResult wait_for_turn(std::size_t index, Clock::time_point wait_deadline);
   void report_outcomes(EventKind kind) noexcept;
 
   const LockKeys& keys_;

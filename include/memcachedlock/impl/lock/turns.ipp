@@ -29,8 +29,8 @@ Clock::time_point turn_wait_deadline(const LockHold& hold, PendingCall::Deadline
 
   // Wait for at most a quarter of the remaining time, so that the wrapped function keeps most of
   // it. The margin lets the function start before the deadline even if the thread wakes late.
-  constexpr std::chrono::milliseconds margin{20};
-  return now + (*deadline - now) / 4 - margin;
+  constexpr std::chrono::milliseconds wakeup_allowance{20};
+  return now + (*deadline - now) / 4 - wakeup_allowance;
 }
 
 /// Returns whether the lock's server is known to be down: either its circuit breaker is open, or a
@@ -44,21 +44,22 @@ void end_turns(const LockHold& hold, std::size_t first_key_index) {
   for (const auto& call : std::span(hold.pending_calls).subspan(first_key_index)) call->end_turn();
 }
 
-/// Waits until the call gets its turn, `until` has passed, or the wait is canceled.
+/// Waits until the call gets its turn, `wait_deadline` has passed, or the wait is canceled.
 class TurnWait final : public Operation {
  public:
   TurnWait(const LockSpec& spec, const PendingCall& call, const WaitContext& wait,
-           Clock::time_point until)
+           Clock::time_point wait_deadline)
       : turn_length_(std::min(max_turn_length, spec.options.timeout)),
         turn_request_(call, wait.wake),
         wait_(wait),
-        until_(until) {}
+        wait_deadline_(wait_deadline) {}
 
   std::optional<NextStep> step(bool cancelled) override {
     was_cancelled_ = cancelled;
     const auto retry_at = cancelled ? std::nullopt : turn_request_.try_begin(turn_length_);
-    if (!retry_at || Clock::now() >= until_) return std::nullopt;
-    return NextStep{.due = wait_.next_check(std::min(*retry_at, until_)), .server = nullptr};
+    if (!retry_at || Clock::now() >= wait_deadline_) return std::nullopt;
+    return NextStep{.due = wait_.next_check(std::min(*retry_at, wait_deadline_)),
+                    .server = nullptr};
   }
   void abandon() noexcept override {}
   [[nodiscard]] bool was_cancelled() const noexcept { return was_cancelled_; }
@@ -67,7 +68,7 @@ class TurnWait final : public Operation {
   const std::chrono::milliseconds turn_length_;
   PendingCall::TurnRequest turn_request_;
   const WaitContext& wait_;
-  const Clock::time_point until_;
+  const Clock::time_point wait_deadline_;
   bool was_cancelled_ = false;
 };
 
@@ -91,7 +92,7 @@ void Turns::wait_behind_earlier_calls() {
 /// Moves the start time of `acquire` back, so that the wait times that it reports to the observer
 /// include the time spent behind other calls during an outage, and any earlier attempt to acquire
 /// the same key.
-void Turns::backdate_acquire(std::size_t index, KeyAcquire& acquire) {
+void Turns::backdate_acquire_start(std::size_t index, KeyAcquire& acquire) {
   const auto is_same_key = [&](const auto& outcome) {
     return outcome.lock.spec() == keys_.specs[index];
   };
@@ -113,32 +114,33 @@ void Turns::take_turn_if_free(std::size_t index) {
 /// After an outage, a call holds the key's turn so that later calls of this process cannot overtake
 /// it. This function gives up the turn once overtaking is no longer possible, because the call's
 /// acquire has finished or has joined the lock's regular FIFO queue.
-void Turns::end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next) const {
-  if (!next) {
+void Turns::end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next_step) const {
+  if (!next_step) {
     // If this call is nested in another acquire of the same key, the turn belongs to that outer
     // call, which is still running and must keep it.
     if (needs_turn(index)) hold_.pending_calls[index]->end_turn();
-  } else if (next->is_in_local_queue || next->socket != nullptr) {
+  } else if (next_step->is_in_local_queue || next_step->socket != nullptr) {
     end_turns(hold_, 0);
   }
 }
 
 bool Turns::wait_for_all_turns() {
-  bool may_have_recovered = false;
+  bool server_may_have_recovered = false;
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {
-    const auto until =
+    const auto wait_deadline =
         turn_wait_deadline(hold_, hold_.pending_calls[index]->deadline(), *turn_first_needed_at_);
-    const TurnWaitResult result = wait_for_turn(index, until);
+    const TurnWaitResult result = wait_for_turn(index, wait_deadline);
     // After a cancellation, the caller acquires the keys again, which throws Cancelled.
     if (result == TurnWaitResult::cancelled) return false;
-    may_have_recovered |=
+    server_may_have_recovered |=
         result == TurnWaitResult::waited && !is_known_to_be_down(RoutedLock(keys_.specs[index]));
   }
 
   // If the server may have recovered, return false so that the keys are acquired again. A call with
   // a timeout does not retry, because another wait could make it fail. Other calls retry only once,
   // because a server can be reachable and still keep failing for this key.
-  if (may_have_recovered && !driver_.wait().deadline && std::exchange(may_retry_acquire_, false))
+  if (server_may_have_recovered && !driver_.wait().deadline &&
+      std::exchange(may_retry_acquire_, false))
     return false;
   report_outcomes(EventKind::proceeded_unlocked);
   return true;
@@ -153,16 +155,17 @@ bool Turns::needs_turn(std::size_t index) const {
          !(may_be_reentry && hold_.pending_calls[index]->reuses_owner_queue_place());
 }
 
-Turns::TurnWaitResult Turns::wait_for_turn(std::size_t index, Clock::time_point until) {
+Turns::TurnWaitResult Turns::wait_for_turn(std::size_t index, Clock::time_point wait_deadline) {
   if (!needs_turn(index)) return TurnWaitResult::did_not_wait;
   try {
-    TurnWait turn(*keys_.specs[index], *hold_.pending_calls[index], driver_.wait(), until);
-    if (!turn.step(/*cancelled=*/false)) return TurnWaitResult::did_not_wait;
+    TurnWait turn_wait(*keys_.specs[index], *hold_.pending_calls[index], driver_.wait(),
+                       wait_deadline);
+    if (!turn_wait.step(/*cancelled=*/false)) return TurnWaitResult::did_not_wait;
     // Before waiting for this key's turn, give up the turns of the keys that sort after it. Two
     // multi-key calls could otherwise deadlock, each with a turn that the other is waiting for.
     end_turns(hold_, index + 1);
-    driver_.run(turn);
-    return turn.was_cancelled() ? TurnWaitResult::cancelled : TurnWaitResult::waited;
+    driver_.run(turn_wait);
+    return turn_wait.was_cancelled() ? TurnWaitResult::cancelled : TurnWaitResult::waited;
   } catch (const std::bad_alloc&) {
     // Continuing without the turn is safe, because mutual exclusion does not depend on turns.
     return TurnWaitResult::did_not_wait;

@@ -68,7 +68,7 @@ class LockedWorker::State {
   State(const MemcachedClient& client, std::string_view key, Function function,
         const WorkerOptions& options)
       : worker_function_(std::move(function)),
-        timeout_(options.timeout),
+        lease_duration_(options.timeout),
         stop_margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
         pause_between_runs_(options.pause),
         max_hold_(options.max_hold),
@@ -77,8 +77,8 @@ class LockedWorker::State {
 
   /// Starts the worker thread, which keeps the state alive until it exits.
   static void start(const std::shared_ptr<State>& state) {
-    state->thread_ =
-        std::jthread([state](const std::stop_token& worker_stop) { state->run(worker_stop); });
+    state->thread_ = std::jthread(
+        [state](const std::stop_token& worker_stop_token) { state->run(worker_stop_token); });
   }
 
   void stop_thread() {
@@ -94,7 +94,9 @@ class LockedWorker::State {
   }
   /// Leaks the state on purpose. Used in a forked child, where the thread and the mutexes cannot be
   /// destroyed safely.
-  void leak(std::shared_ptr<State> self) noexcept { leaked_self_ = std::move(self); }
+  void leak_in_forked_child(std::shared_ptr<State> self) noexcept {
+    leaked_self_ = std::move(self);
+  }
   [[nodiscard]] bool belongs_to_this_process() const {
     return process_generation_ == detail::process_generation();
   }
@@ -146,10 +148,10 @@ class LockedWorker::State {
   void request_function_stop(const Leadership& leadership, const char* reason) const {
     const char* expected_no_reason = nullptr;
     leadership.stop_reason->compare_exchange_strong(expected_no_reason, reason);
-    const StopCallbackFrame frame{this, stop_callback_frames_};
-    stop_callback_frames_ = &frame;
+    const StopCallbackFrame frame{this, top_stop_callback_frame_};
+    top_stop_callback_frame_ = &frame;
     std::stop_source(leadership.stop).request_stop();
-    stop_callback_frames_ = frame.outer;
+    top_stop_callback_frame_ = frame.outer;
   }
   /// Reports `error`, and asks the worker function to stop.
   void fail_and_request_stop(const Leadership& leadership, const char* error) {
@@ -157,7 +159,7 @@ class LockedWorker::State {
     request_function_stop(leadership, error);
   }
   [[nodiscard]] bool is_in_stop_callback() const {
-    const StopCallbackFrame* frame = stop_callback_frames_;
+    const StopCallbackFrame* frame = top_stop_callback_frame_;
     while (frame != nullptr && frame->worker != this) frame = frame->outer;
     return frame != nullptr;
   }
@@ -189,28 +191,28 @@ class LockedWorker::State {
   /// Waits for the lock. If the worker's status is `failing`, it first calls try_lock_for(0). Any
   /// response from memcached clears that status, whereas a blocking acquire would not return, and
   /// so not clear it, for as long as another process is the leader.
-  void acquire(const std::stop_token& worker_stop) {
-    const bool is_held =
-        status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), worker_stop);
+  void acquire(const std::stop_token& worker_stop_token) {
+    const bool is_held = status().state == WorkerState::failing &&
+                         lock_.try_lock_for(milliseconds(0), worker_stop_token);
     if (belongs_to_this_process()) {
       const std::lock_guard guard(mutex_);
       is_failing_ = false;
     }
 
     const detail::StandbyScope standby;
-    if (!is_held) lock_.lock(worker_stop);
+    if (!is_held) lock_.lock(worker_stop_token);
   }
 
-  void run(const std::stop_token& worker_stop) {
-    while (!worker_stop.stop_requested()) {
+  void run(const std::stop_token& worker_stop_token) {
+    while (!worker_stop_token.stop_requested()) {
       try {
-        acquire(worker_stop);
+        acquire(worker_stop_token);
         const std::unique_lock held(lock_, std::adopt_lock);
         // An observer may have forked during the wait. The child drops its inherited hold and
         // exits.
         if (!belongs_to_this_process()) lock_.unlock();
         exit_if_forked();
-        lead_and_report_errors(worker_stop);
+        lead_and_report_errors(worker_stop_token);
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
@@ -220,28 +222,29 @@ class LockedWorker::State {
       }
       exit_if_forked();
       std::unique_lock guard(mutex_);
-      pause_condition_.wait_for(guard, worker_stop, pause_between_runs_, [] { return false; });
+      pause_condition_.wait_for(guard, worker_stop_token, pause_between_runs_,
+                                [] { return false; });
     }
   }
 
-  void lead_and_report_errors(const std::stop_token& worker_stop) {
+  void lead_and_report_errors(const std::stop_token& worker_stop_token) {
     try {
-      lead(worker_stop);
+      run_as_leader(worker_stop_token);
     } catch (const std::exception& error) {  // Out of memory, or no thread could be started.
       report_failure(error.what());
       lock_.notify(EventKind::unavailable, 0, error.what());
     }
   }
 
-  void lead(const std::stop_token& worker_stop) {
+  void run_as_leader(const std::stop_token& worker_stop_token) {
     const Leadership leadership;
     const Lease lease = lock_.lease();
     const std::stop_callback on_worker_stop(
-        worker_stop, [&] { request_function_stop(leadership, "the worker is stopping"); });
+        worker_stop_token, [&] { request_function_stop(leadership, "the worker is stopping"); });
     const std::stop_callback on_loss(
         lease.lost(), [&] { fail_and_request_stop(leadership, "the lease was lost"); });
-    const std::jthread lease_watcher([&](const std::stop_token& watch_stop) {
-      stop_function_before_expiry(lease, leadership, watch_stop);
+    const std::jthread lease_watcher([&](const std::stop_token& watcher_stop_token) {
+      stop_function_before_expiry(lease, leadership, watcher_stop_token);
     });
     {
       const std::lock_guard guard(mutex_);
@@ -252,12 +255,12 @@ class LockedWorker::State {
     lock_.notify(EventKind::leading);
     exit_if_forked();
     std::string stop_reason;
-    bool stopped_on_request = false;
+    bool was_cancelled_by_stop = false;
     try {
       worker_function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
       stop_reason = fmt::format("the worker function threw: {}", error.what());
-      stopped_on_request =
+      was_cancelled_by_stop =
           leadership.stop.stop_requested() && detail::is_instance_of<Cancelled>(error);
     } catch (...) {
       if (detail::is_thread_exiting()) throw;
@@ -265,7 +268,7 @@ class LockedWorker::State {
     }
     exit_if_forked();
     if (!stop_reason.empty())
-      stopped_on_request ? record_failure_in_status(stop_reason) : report_failure(stop_reason);
+      was_cancelled_by_stop ? record_failure_in_status(stop_reason) : report_failure(stop_reason);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};
@@ -281,23 +284,26 @@ class LockedWorker::State {
 
   /// Asks the worker function to stop once the remaining lease time falls to WorkerOptions::margin.
   void stop_function_before_expiry(const Lease& lease, const Leadership& leadership,
-                                   const std::stop_token& watch_stop) {
+                                   const std::stop_token& watcher_stop_token) {
     const auto watch_started_at = detail::Clock::now();
     std::mutex mutex;
     std::condition_variable_any sleep_condition;
     std::unique_lock guard(mutex);
-    while (!watch_stop.stop_requested() && !leadership.stop.stop_requested()) {
+    while (!watcher_stop_token.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
       if (time_left <= stop_margin_) {
         // Choose the reason to report. Renewals never extend the lease beyond max_hold, so if less
         // than one lease duration remains until then, max_hold is why the lease is running out.
-        const bool hit_max_hold =
-            max_hold_.count() > 0 && detail::Clock::now() - watch_started_at + timeout_ > max_hold_;
-        fail_and_request_stop(leadership, hit_max_hold ? "WorkerOptions::max_hold was reached"
-                                                       : "the lease was not renewed in time");
+        const bool has_reached_max_hold =
+            max_hold_.count() > 0 &&
+            detail::Clock::now() - watch_started_at + lease_duration_ > max_hold_;
+        fail_and_request_stop(leadership, has_reached_max_hold
+                                              ? "WorkerOptions::max_hold was reached"
+                                              : "the lease was not renewed in time");
         return;
       }
-      sleep_condition.wait_for(guard, watch_stop, time_left - stop_margin_, [] { return false; });
+      sleep_condition.wait_for(guard, watcher_stop_token, time_left - stop_margin_,
+                               [] { return false; });
     }
   }
 
@@ -316,10 +322,10 @@ class LockedWorker::State {
     const State* worker;
     const StopCallbackFrame* outer;
   };
-  static thread_local const StopCallbackFrame* stop_callback_frames_;
+  static thread_local const StopCallbackFrame* top_stop_callback_frame_;
 
   const Function worker_function_;
-  const milliseconds timeout_;
+  const milliseconds lease_duration_;
   const milliseconds stop_margin_;
   const milliseconds pause_between_runs_;
   const milliseconds max_hold_;
@@ -340,7 +346,7 @@ class LockedWorker::State {
 };
 
 thread_local const LockedWorker::State::StopCallbackFrame*
-    LockedWorker::State::stop_callback_frames_ = nullptr;
+    LockedWorker::State::top_stop_callback_frame_ = nullptr;
 
 LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
                            const WorkerOptions& options, Function function)
@@ -358,7 +364,7 @@ LockedWorker::~LockedWorker() {
     state_->stop_thread();
   } else {
     // This is a forked child, where the parent's worker thread may have left any mutex locked.
-    state_->leak(state_);
+    state_->leak_in_forked_child(state_);
   }
 }
 

@@ -62,7 +62,7 @@ void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept {
 std::shared_ptr<const void> stay_pending(LockRef held) {
   const LockCore& core = held.core();
   const OwnerId owner = core.holds().visit(
-      existing_thread_token(), HoldFilter::own_or_handed_over,
+      existing_thread_token(), HoldFilter::own_or_transferred,
       [](const LockHold* hold, bool) { return hold != nullptr ? hold->owner : OwnerId(); });
 
   auto pending_calls = std::make_shared<std::vector<std::optional<PendingCall>>>();
