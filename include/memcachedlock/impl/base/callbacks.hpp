@@ -45,8 +45,9 @@ class Callbacks {
   std::size_t finished_helper_count_ = 0;
 };
 
-/// Exits the process if a callback has forked on a background thread and this is the child, which
-/// has no other thread. `generation` is process_generation() from before the callback.
+/// Call this after an application callback, with the process_generation() from before it. If the
+/// callback forked on a background thread and returned in the child, this exits the child, which
+/// would otherwise keep running the library's background loop as its only thread.
 void exit_if_forked_child(unsigned generation) noexcept;
 
 /// Runs `callback`. On a helper thread (one that has a Callbacks::Forwarding object), instead

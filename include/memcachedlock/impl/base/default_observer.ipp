@@ -53,8 +53,9 @@ class WarningRateLimiter {
     if (kind == WarningKind::unlocked_run) is_outage_logged_ = true;
     if (kind == WarningKind::locks_back) {
       is_outage_logged_ = false;
-      // Allow the next outage to be logged again, unless this recovery line was itself a duplicate
-      // or over the rate limit, which means that the server is flapping.
+      // Reset the rate limit for outage warnings, so that the next outage is logged. Skip the reset
+      // if this recovery message was a duplicate or exceeded its own rate limit, because the server
+      // is then flapping and would flood the log.
       if (is_within_rate_limit) windows_[WarningKind::unlocked_run].logged_lines.clear();
     }
     return std::exchange(window.suppressed_count, 0);

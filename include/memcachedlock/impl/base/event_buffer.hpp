@@ -15,9 +15,9 @@ void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds duration) noexcept;
 void notify_warning(const ClientOptions& options, WarningKind kind,
                     const std::string& text) noexcept;
-/// Reports how a waiter learned that it got the lock. `late_notification_count` is the number of
-/// UDP notifications that arrived too late for other waiters, each of which is also reported, as
-/// GrantKind::late.
+/// Reports to the observer how a waiter learned of its grant (`kind`). Also reports GrantKind::late
+/// `late_notification_count` times, once for each UDP notification that arrived too late for
+/// another waiter.
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
                   unsigned late_notification_count) noexcept;
 

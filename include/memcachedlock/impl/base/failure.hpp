@@ -34,8 +34,8 @@ struct Failure : std::runtime_error {
 
 inline constexpr const char* connection_closed_message =
     "the connection was closed; check the network, and whether memcached was restarted";
-/// Throws a timeout Failure. Its advice assumes that the server has responded on this connection
-/// before, so the address is known to be correct.
+/// Throws a Failure of kind `timeout`. Use it only if the server has responded on this connection
+/// before, because the message does not suggest checking the address.
 [[noreturn]] void raise_no_response(std::chrono::milliseconds limit);
 
 /// Thrown when a host name now resolves to a new server, while other clients may still be locking
@@ -55,8 +55,8 @@ template <class Kind>
 /// Returns the suffix that names the key in an error message, or "" if `key` is empty.
 std::string key_suffix_for_message(std::string_view key);
 
-/// The failure of one waiter's request, which the waiters queued behind it would also hit. Each
-/// waiter builds its own exception from it, with its own key.
+/// An error that one waiter got from a server, stored so that the waiters queued behind it can fail
+/// in the same way. Each of them throws its own exception, which names its own key.
 struct SharedFailure {
   enum class Kind { unavailable, misconfigured, servers_differ, replaced };
   Kind kind = Kind::unavailable;

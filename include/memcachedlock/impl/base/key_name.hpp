@@ -9,16 +9,15 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the lock's readable name in the form in which it is appended to a holder's or waiter's
-/// HOST:PID:THREAD label in memcached: `/key` or `/scope^key`, with both parts percent-encoded.
-/// Returns "" if the memcached key already shows the name, or if the suffix would exceed 400 bytes
-/// and bloat the stored value. Clients that do not know the suffix ignore it, because they parse
-/// only the digits of THREAD.
+/// Returns the suffix that stores a lock's readable name in the HOST:PID:THREAD label of a holder
+/// or waiter. It is `/key` or `/scope^key`, with both parts percent-encoded. Returns "" if the
+/// memcached key already shows the name, or if the suffix would exceed 400 bytes and bloat the
+/// record. Older clients ignore the suffix, because they parse only the digits of THREAD.
 [[nodiscard]] std::string lock_name_suffix(std::string_view scope, const Key& key);
 
-/// Extracts the lock's name from `holder_label`, the label of a holder or waiter, to which
-/// lock_name_suffix() was appended. Returns "" if there is no suffix, if the name does not map to
-/// the memcached key `item`, or if it contains unprintable characters.
+/// Returns the lock name that lock_name_suffix() stored in the label of a holder or waiter. Returns
+/// "" if the label has no suffix, or if the name contains unprintable characters or does not map to
+/// the memcached key `item`.
 [[nodiscard]] std::string parse_key_name(std::string_view holder_label, std::string_view prefix,
                                          std::string_view item);
 

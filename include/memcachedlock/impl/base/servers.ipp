@@ -103,7 +103,8 @@ void reject_credentials(const std::vector<std::string_view>& entries) {
       *std::find_if(entries.rbegin(), entries.rend(), has_at_sign);
   const std::string_view before_at_sign =
       last_entry_with_at_sign.substr(0, last_entry_with_at_sign.rfind('@'));
-  // In `password=a@b` and `host:1:user:a@b`, the password continues after the '@'.
+  // Do not show the text after the '@' if it may be the rest of a password instead of a host, as in
+  // `password=a@b` or `host:1:user:a@b`.
   const bool does_host_follow_at_sign =
       before_at_sign.find('=') == before_at_sign.npos &&
       std::ranges::count(before_at_sign.substr(host_offset(before_at_sign)), ':') <= 1;

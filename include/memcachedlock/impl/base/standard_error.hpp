@@ -6,9 +6,9 @@
 
 namespace memcachedlock::detail {
 
-/// Writes `line`, which must end in a newline, or counts it as dropped if standard error is
-/// blocked. Only the first blocked line waits for `timeout`, in case the reader is merely slow.
-/// Later lines are dropped immediately until a write succeeds.
+/// Writes `line`, which must end in a newline, to standard error. If the write would block, waits
+/// up to `timeout` in case the reader is merely slow, and then drops and counts the line. From then
+/// on, lines are dropped without waiting until standard error is writable again.
 void log_to_standard_error(std::string line,
                            std::chrono::milliseconds timeout = std::chrono::milliseconds(100));
 

@@ -22,7 +22,8 @@ namespace {
 /// The asynchronous counterpart of LockCore::acquire().
 class LoopAcquire final : public BackgroundOperation {
  public:
-  /// Without `limit`, the acquire behaves like lock() and reports a timeout as an error.
+  /// `limit` is the wait timeout. If it is empty, the acquire behaves like lock(): it waits up to
+  /// LockOptions::max_wait, and reports a timeout or an overload as an exception.
   LoopAcquire(LockCore& lock, LockCore::WaitTimeout limit, AsyncDriver& driver,
               AsyncAcquire::Done done)
       : keys_(lock.keys()),
@@ -63,8 +64,8 @@ class LoopAcquire final : public BackgroundOperation {
   void abandon() noexcept override { acquire_.abandon(); }
 
   void finish_at_exit() override {
-    // A fail-open acquire may already have succeeded before its first step. That happens if it
-    // skips all of its keys, because an enclosing acquire continued without them.
+    // The acquire may have succeeded without running a step. That happens when it reenters a
+    // fail-open lock that is running unlocked, because it then has no key to request.
     if (acquire_.has_succeeded()) return new_hold_.commit();
     abandon();
     const std::string& key = keys_->first().key.text();
@@ -84,7 +85,7 @@ class LoopAcquire final : public BackgroundOperation {
   WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold new_hold_;
-  // The key, if any, for which the acquire was rejected because of LockOptions::max_pending.
+  // The key that had reached LockOptions::max_pending, if the acquire was rejected for that reason.
   const std::optional<RoutedLock> overloaded_lock_;
   SetAcquire acquire_;
 };

@@ -18,8 +18,8 @@ using std::chrono::milliseconds;
 // memcached interprets a TTL of more than 30 days as an absolute time. Rounding a lease duration up
 // to a TTL may add 2 s, so the limit is 2 s lower.
 constexpr milliseconds max_lease_duration = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
-// LockOptions::note is kept short, because it is stored with every holder and waiter of the key in
-// memcached, and each waiter reads all of them.
+// LockOptions::note must be short, because it is stored in each holder's and waiter's entry, and
+// every waiter reads the whole record.
 constexpr std::size_t max_note_size = 200;
 
 void check_duration_option(std::string_view name, milliseconds value) {

@@ -48,7 +48,7 @@ struct OuterAttempt {
     CallLimits limits;
     bool is_last_attempt;  ///< no attempt follows, so wait() must throw any error itself
   };
-  /// A deferred wait that preceded this attempt and did not get its locks.
+  /// Describes a wait that the previous attempt deferred, and that ended without getting the locks.
   struct FailedWait {
     OrderedKeys contended_keys;
     LockCore::WaitTimeout elapsed_timeout;  ///< empty if the cause was a deadlock or an outage
@@ -59,7 +59,8 @@ struct OuterAttempt {
   /// and can catch it and skip the key.
   enum class BoundedWaitPolicy { deferred, wait_inline };
 
-  /// Each attempt begins with a new state, and inherits only the first three fields.
+  /// Each attempt starts with a new State. Only `bounded_wait_policy`, `failed_wait` and
+  /// `earlier_attempt_keys` carry information from earlier attempts.
   struct State {
     BoundedWaitPolicy bounded_wait_policy = BoundedWaitPolicy::deferred;
     std::optional<FailedWait> failed_wait = {};
@@ -142,7 +143,8 @@ std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
   return OuterAttempt::FailedWait{wait.contended_keys, std::nullopt};
 }
 
-/// Returns whether `wait` timed out after at least the LockOptions::max_wait of `requested_keys`.
+/// Returns whether the failed `wait` has already lasted as long as LockOptions::max_wait allows for
+/// `requested_keys`, so that the call must time out instead of waiting again.
 bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& requested_keys) {
   const LockCore::WaitTimeout max_wait = max_wait_of(requested_keys.first());
   return max_wait && wait.elapsed_timeout && *max_wait <= *wait.elapsed_timeout;
@@ -213,11 +215,11 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
     raise_timed_out(contended.core().routed_lock());
   }
 
-  // A transaction body may be written to catch TimedOut or Cancelled and skip the contended key. It
-  // sees those errors only if the call waits here, whereas deferring the wait aborts the
-  // transaction. If every attempt were aborted that way, the transaction would never commit. A call
-  // that can time out or be canceled therefore waits here if a deferred wait has already failed
-  // that way, or if this is the last attempt.
+  // The application's transaction body may catch TimedOut or Cancelled in order to skip a contended
+  // key and commit without it. It can do so only if the call waits inline, because deferring the
+  // wait aborts the transaction. If every attempt deferred, the transaction would never commit. A
+  // call that can time out or be canceled therefore waits inline if a deferred wait has already
+  // timed out or been canceled, or if this is the last attempt.
   const bool can_time_out_or_cancel =
       max_wait_of(requested_keys.first()) || limits.deadline || limits.stop.stop_possible();
   const bool policy_requires_inline_wait =
@@ -234,8 +236,8 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
   });
   if (keys.empty()) return OuterWait::now;
 
-  // If this is the last attempt, reserve only the contended keys. The library will not retry, but
-  // the application may have a retry loop of its own.
+  // After the last attempt, the library does not retry, but the application may have its own retry
+  // loop. In that case, reserve only the contended keys and not those acquired so far.
   OrderedKeys contended_keys;
   add_keys(contended_keys, requested_keys);
   if (is_last_attempt) keys.clear();
@@ -258,9 +260,9 @@ void DeferredWaits::wait() {
   using BoundedWaitPolicy = detail::OuterAttempt::BoundedWaitPolicy;
   auto previous_state = std::exchange(*attempt_->state.lock(), {});
 
-  // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
-  // transaction is retried, because one DeferredWaits may serve many transactions, and
-  // `max_pending` must be able to reject a new one.
+  // Remember the keys of earlier attempts, so that `max_pending` does not reject a retry that locks
+  // them again. Do so only if the same transaction is being retried. One DeferredWaits may serve
+  // many transactions, and a new transaction must be subject to `max_pending`.
   if (previous_state.will_be_retried || previous_state.has_reserved_lock_for_retry ||
       previous_state.deferred_wait) {
     previous_state.earlier_attempt_keys.merge(previous_state.acquired_keys);
@@ -284,8 +286,9 @@ void DeferredWaits::wait() {
       state->bounded_wait_policy = BoundedWaitPolicy::wait_inline;
     state->failed_wait = std::move(failed_wait);
   } catch (const Error& error) {
-    // If the transaction will be retried, swallow the error. The retry gets the same error from its
-    // call to the wrapped function, which is where the application expects to catch it.
+    // If the transaction will be retried, swallow the error. The next attempt requests the same
+    // lock and gets the error there, inside the transaction body, where the application expects to
+    // catch it.
     if (previous_state.deferred_wait->is_last_attempt) throw;
     if (detail::is_instance_of<Cancelled>(error))
       attempt_->state.lock()->bounded_wait_policy = BoundedWaitPolicy::wait_inline;

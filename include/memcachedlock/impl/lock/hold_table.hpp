@@ -17,10 +17,10 @@ namespace memcachedlock::detail {
 /// Identifies a thread: see platform/thread_identity.hpp.
 using ThreadToken = std::shared_ptr<const void>;
 
-/// Selects which holds (successful acquires) a thread may release or inspect. An application may
-/// lock an object in thread A and pass the object to thread B, which unlocks it. To support this,
-/// `own_or_transferred` lets B use the hold of A. The fallback is disabled once several threads
-/// have competed for the object as for a mutex, because B could then release a lock that A still
+/// Selects which holds a thread may release or inspect. An application may lock an object in thread
+/// A and pass it to thread B, which unlocks it, so `own_or_transferred` lets B use A's hold if B
+/// has none. Once several threads have used the object concurrently, like a mutex,
+/// `own_or_transferred` behaves like `own`, because B could otherwise release a lock that A still
 /// needs.
 enum class HoldFilter {
   own,                ///< the holds that the thread acquired, and those that belong to no thread
@@ -39,8 +39,8 @@ struct DetachedHold {
   bool was_acquired_async = false;
 };
 
-/// The holds of one lock object. A hold belongs to the thread that acquired it, but is open to all
-/// threads in four cases:
+/// The holds of one lock object. A hold belongs to the thread that acquired it, but any thread may
+/// use it in four cases:
 /// - the acquiring thread has exited;
 /// - the lock object was moved after the acquire;
 /// - an event loop acquired it;
@@ -55,6 +55,7 @@ class HoldTable {
   void move_all_holds_from(HoldTable& other) noexcept;
   /// Like move_all_holds_from(), but takes only the holds that the calling thread may use.
   void move_own_holds_from(HoldTable& other) noexcept;
+  /// Lets any thread use or release the existing holds.
   void clear_thread_ownership() noexcept;
 
   /// Removes the most recent hold that `thread` may release. Returns nullopt if there is none.
@@ -122,7 +123,7 @@ class HoldTable::NewHold {
   [[nodiscard]] LockHold& hold() noexcept { return staged_hold_.front(); }
   /// Returns whether this is a reentrant acquire of an object that the thread already holds.
   [[nodiscard]] bool is_reentry() const noexcept { return is_reentry_; }
-  /// Returns whether threads have used the lock object at the same time, as they use a mutex.
+  /// Returns whether several threads have ever held or tried to acquire this lock object at once.
   [[nodiscard]] bool is_used_concurrently() const noexcept { return is_used_concurrently_; }
 
   /// Adds the hold to the table. Call it after the acquire has succeeded.

@@ -127,8 +127,8 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   std::erase_if(state->active_holds, [](const LockHold& hold) { return hold.is_inherited(); });
   const auto outer_hold = state->find(state->active_holds, thread, HoldFilter::own);
   is_reentry_ = outer_hold != state->active_holds.end();
-  // If this is a reentrant acquire, the calling thread becomes the owner of the existing holds that
-  // belong to no thread, such as those of a thread that has exited.
+  // On reentry, the calling thread adopts the holds that belong to no thread, such as those of a
+  // thread that has exited.
   for (LockHold& hold : state->active_holds) {
     if (is_reentry_ && is_hold_thread_owned_ && !hold.is_acquired_async && hold.thread.expired())
       hold.thread = thread;
@@ -193,9 +193,9 @@ void HoldTable::NewHold::commit(State& state) noexcept {
   state.active_holds.splice(state.active_holds.begin(), staged_hold_);
 }
 
-/// Returns whether another hold on this lock object conflicts with the new one. If memcached has
-/// granted the new hold (`has_memcached_lock`), a hold whose lease was lost does not conflict, just
-/// as it would not block another process.
+/// Returns whether another hold on this lock object conflicts with the new hold. If the new hold
+/// has the lock in memcached, holds whose leases were lost are ignored, because they would not
+/// block another process either.
 bool HoldTable::NewHold::conflicts_with_other_hold(const State& state, bool has_memcached_lock) {
   return std::ranges::any_of(state.active_holds, [&](const LockHold& other) {
     return (hold().is_exclusive || other.is_exclusive) && !other.is_inherited() &&
@@ -245,9 +245,9 @@ class HoldTable::WaitForOtherThreads final : public Operation {
   std::list<Waiter>::iterator queue_position_;
 };
 
-/// If the thread has to wait for other threads, this function first releases the keys that
-/// memcached has granted, so that they do not block other processes. It then returns
-/// `acquire_again`.
+/// Before waiting for other threads, this function releases any keys that it holds in memcached, so
+/// that they do not block other processes during the wait. In that case it returns `acquire_again`
+/// after the wait.
 HoldTable::NewHold::CommitResult HoldTable::NewHold::commit_when_no_conflict(ThreadDriver& driver) {
   const bool has_memcached_lock = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {

@@ -45,8 +45,8 @@ void LockCore::lock(AccessMode access, const std::stop_token& stop) {
   const auto blocking_lock = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
   if (!blocking_lock) return;
 
-  // A background thread of the library never waits for a lock, because it may be the thread that
-  // has to renew the holder's lease.
+  // On one of the library's background threads, the acquire fails instead of waiting, because that
+  // same thread may be needed to renew the current holder's lease.
   if (Scheduler::is_background()) raise_would_deadlock(*blocking_lock);
   raise_timed_out(*blocking_lock);
 }
@@ -85,7 +85,8 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
   const auto give_up = [&](RoutedLock blocking_lock) {
-    // Without a timeout, an acquire gives up only in a background thread, which must not wait.
+    // An acquire without a timeout can fail only on one of the library's background threads, which
+    // are not allowed to wait for a lock.
     if (!limit) raise_would_deadlock(blocking_lock);
     return blocking_lock;
   };
@@ -96,11 +97,10 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
     SetAcquire acquire(*keys, new_hold.hold(), driver.wait());
     if (turns) acquire.use_turns(*turns);
 
-    // Enable deadlock detection only where it helps. The only way to break a deadlock is to
-    // continue without the lock, which requires a fail-open lock. A wait with a timeout needs no
-    // detection, because it ends by itself. If threads share this lock object, continuing would not
-    // help either, because commit_when_no_conflict() below would still make them wait for each
-    // other.
+    // Deadlock detection breaks a wait cycle by letting this call run without the lock, so it
+    // applies only to fail-open locks. It is unnecessary if the wait has a timeout, which ends the
+    // cycle anyway. It is useless if threads share this lock object, because
+    // commit_when_no_conflict() below would still make them wait for each other.
     const bool deadlock_detection_can_help =
         !driver.wait().deadline && !new_hold.is_used_concurrently();
     if (is_fail_open && deadlock_detection_can_help) acquire.enable_deadlock_detection();
@@ -183,7 +183,8 @@ void LockCore::move_all_holds_from(LockCore& other) noexcept {
   holds_.move_all_holds_from(other.holds_);
 }
 
-/// If a server is unresponsive, only the first key on that server waits for the network timeout.
+/// The FailFastScope limits the delay from an unresponsive server to one network timeout, instead
+/// of one per key.
 void LockCore::reserve(std::chrono::milliseconds time) {
   const ErrnoSaver errno_saver;
   if (keys_->first().is_majority())

@@ -1,4 +1,4 @@
-// The keys of a lock object, and what one successful acquire of them holds.
+// LockKeys, the keys of a lock object, and LockHold, the result of acquiring them once.
 #pragma once
 
 #include <memory>
@@ -28,8 +28,8 @@ struct LockKeys {
 /// holds, which share their leases. Used by one thread at a time, or under the mutex of its
 /// HoldTable.
 struct LockHold {
-  /// Clears the keys and allocates space for `count` of them, including the space that leave()
-  /// needs, because a release must not allocate.
+  /// Resets the hold for an acquire of `count` keys. Also preallocates `leases_to_release`, because
+  /// a release must not allocate memory.
   void prepare(std::size_t count);
   /// Ends this hold and removes it from the ReentryTable, which counts the reentrant holds of each
   /// owner. Leases that no other hold of the owner uses are put into `leases_to_release`, for the

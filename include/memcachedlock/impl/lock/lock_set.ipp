@@ -32,7 +32,8 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys,
 
 LockSet::LockSet(LockSet&& other) noexcept { *this = std::move(other); }
 
-/// Releases the keys before the state is destroyed, because observers may still use the object.
+/// Releases the keys while `state_` is still intact, because the release calls the observer, which
+/// may access this LockSet.
 LockSet::~LockSet() {
   if (state_) core().release_all();
 }

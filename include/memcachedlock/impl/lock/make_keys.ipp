@@ -47,7 +47,8 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   if (keys.empty()) throw InvalidKey("a multi-key lock needs at least one key");
   check_options(options, type);
 
-  // All clients lock the keys of a set in the same order, so that sets cannot deadlock.
+  // Sort the keys by memcached item name and drop duplicates. All clients then lock keys in the
+  // same order, so sets cannot deadlock.
   std::map<std::string, Key> by_item;
   std::erase_if(keys, [&](const std::string& key) {
     const Key name(cluster->options().prefix, options.scope, key);
@@ -58,9 +59,9 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                  keys.size(), LockSet::max_keys));
   }
 
-  // with_zlock() may start with a short (provisional) lease that is extended later. A large set
-  // takes several requests to acquire, so multiply that lease by the number of requests. Otherwise,
-  // the first key could expire before the last one is held.
+  // A provisional lease is short, and a large set takes several requests to acquire. Multiply the
+  // lease duration by the number of requests, so that the first key does not expire before the last
+  // one is acquired.
   const auto acquire_request_count =
       static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
   if (first_lease.is_provisional) first_lease.length *= acquire_request_count;

@@ -65,10 +65,10 @@ std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hol
   return std::nullopt;
 }
 
-/// Treats a slow server as down at a lower latency than join_pending_calls() does. A multi-key
-/// acquire keeps its earlier keys locked while it waits, so other calls queue up behind those keys
-/// too. All application threads can then be blocked, spread over many keys, before any one key
-/// reaches `max_pending`.
+/// The latency threshold is lower than in join_pending_calls(), which acts only when a key reaches
+/// `max_pending`. A waiting multi-key acquire keeps its earlier keys locked, so other calls queue
+/// up on those keys too. The blocked calls are then spread over many keys, and can use up all
+/// application threads before any key reaches `max_pending`.
 void bypass_server_if_slow(const RoutedLock& contended_lock) {
   if (contended_lock->options.max_pending > 0)
     open_breaker_if_server_is_slow(contended_lock, 1.0 / 3);

@@ -54,8 +54,8 @@ class SetAcquire final : public Operation {
  private:
   enum class Phase { prefetch, acquire, extend, pause, roll_back, succeeded };
 
-  /// The empty alternative of the variant below. With std::monostate instead, g++ would zero-fill
-  /// the variant's 2 KB for every key.
+  /// The empty state of KeyAcquireState::acquire_storage. With std::monostate instead, g++ would
+  /// zero-fill the 2 KB variant for every key.
   struct NoAcquire {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
@@ -79,8 +79,9 @@ class SetAcquire final : public Operation {
   /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
   /// proceeds without the current key.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
-  /// Periodically calls read_ahead(), which reads the keys after the current one so that the leases
-  /// of crashed holders are timed concurrently. Returns the time of the next read.
+  /// Periodically reads the records of the keys after the current one, so that the wait for crashed
+  /// holders of those keys overlaps with the current wait (see read_ahead()). Returns the time of
+  /// the next read.
   Clock::time_point read_ahead_if_due();
   void schedule_extension(const KeyHold& key);
   [[nodiscard]] bool needs_extension_before_return() const;
@@ -102,7 +103,7 @@ class SetAcquire final : public Operation {
   std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> prefetch_batches_;
-  // When the acquires of the keys from `current_key_index_` on were started.
+  // When begin_next_key() last started a batch of per-key acquires.
   Clock::time_point key_acquires_started_at_{};
   // Whether the current key's acquire has needed more than one step.
   bool is_waiting_for_current_key_ = false;

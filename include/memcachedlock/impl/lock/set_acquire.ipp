@@ -13,10 +13,11 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether this key's lease has been running for noticeably longer than a few round trips.
-/// That happens if the acquire got this key and then waited for another key, or for the same key on
-/// a second server (for a majority lock, or during a server list change). Always returns false for
-/// a fail-open lock, which is not promised a full lease.
+/// Returns whether so much of this key's lease has elapsed that it no longer counts as a full
+/// lease, even after allowing for a few round trips. That happens if the acquire got this key and
+/// then waited for another key, or for the same key on a second server (for a majority lock, or
+/// during a server list change). Always returns false for a fail-open lock, which does not
+/// guarantee a full lease.
 bool is_lease_partly_used(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = key.lease->last_lease_length();
@@ -224,9 +225,9 @@ void SetAcquire::schedule_extension(const KeyHold& key) {
     next_extension_at_ = std::min(next_extension_at_, next_extension_time(*key.lease));
 }
 
-/// Starts to extend the leases acquired so far. Skips a key that an enclosing acquire already holds
-/// and renews in the background, because extending it here would keep it locked beyond the
-/// LockOptions::max_hold of that enclosing acquire.
+/// Starts extending the leases acquired so far. Skips a reentered key whose outer hold renews it in
+/// the background, because an extension here would keep the key locked beyond the outer hold's
+/// LockOptions::max_hold.
 std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
@@ -288,8 +289,8 @@ std::optional<NextStep> SetAcquire::finish() {
 }
 
 /// Releases all keys and restarts the acquire, no earlier than `restart_at`. If the wait timeout
-/// has already passed, the acquire still restarts one last time. That pass finds a key that is held
-/// by someone else, which the TimedOut error can then name.
+/// has already expired, the acquire still restarts once more, in order to find out which key is
+/// blocking it and name that key in the TimedOut error.
 std::optional<NextStep> SetAcquire::release_all_and_restart(Clock::time_point restart_at) {
   if (current_key_index_ < key_states_.size())
     key_states_[current_key_index_].acquire->give_up(GiveUp::lost);
@@ -318,10 +319,10 @@ void SetAcquire::end_key_acquires_from(std::size_t key_index) noexcept {
   for (; key_index < key_states_.size(); ++key_index) end_key_acquire(key_index);
 }
 
-/// The initial batch (prefetch()) requests all keys at once, so it may get a key although an
-/// earlier one is contended. Holding such a key during the wait could deadlock. This function
-/// releases those on `target_server`, from `key_index` on. Returns another server that still has
-/// such keys, or null.
+/// Releases the keys from `key_index` on that prefetch() obtained from `target_server`. prefetch()
+/// requests all keys at once, so it may get a key although an earlier key is contended, and holding
+/// it during the wait would violate the lock order and could deadlock. Returns another server that
+/// still has such keys, or null.
 Server* SetAcquire::release_prefetched(std::size_t key_index, Server& target_server) noexcept try {
   std::vector<Contender*> granted_contenders;
   Server* next_server = nullptr;

@@ -18,8 +18,8 @@ namespace memcachedlock::detail {
 /// the fast path (no outage) cheap.
 class Turns {
  public:
-  /// May block if earlier calls are still queued in this process because of an outage. Acquiring
-  /// the lock from memcached right away would overtake them.
+  /// May block. If earlier calls are still taking turns because of an outage, this call waits
+  /// behind them, because it would overtake them if it acquired the lock from memcached right away.
   Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver)
       : keys_(keys), hold_(hold), driver_(driver) {
     driver.wait().deferred = &unreported_outcomes_;
@@ -75,7 +75,7 @@ class Turns {
   const LockHold& hold_;
   ThreadDriver& driver_;
   std::vector<DeferredOutcome> unreported_outcomes_;
-  // When an outage first made this call queue behind the process's other calls. Empty normally.
+  // When an outage first required this call to take a turn. Empty if it has not needed one.
   std::optional<Clock::time_point> turn_first_needed_at_;
   bool may_retry_acquire_ = true;
 };

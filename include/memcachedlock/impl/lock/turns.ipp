@@ -27,15 +27,16 @@ Clock::time_point turn_wait_deadline(const LockHold& hold, PendingCall::Deadline
     return now;
   if (!deadline) return Clock::time_point::max();
 
-  // Wait for at most a quarter of the remaining time, so that the wrapped function keeps most of
-  // it. The margin lets the function start before the deadline even if the thread wakes late.
+  // Wait for at most a quarter of the time until the deadline, so that most of it is left for the
+  // application's function. Stop a little earlier still, so that the function starts before the
+  // deadline even if the thread wakes up late.
   constexpr std::chrono::milliseconds wakeup_allowance{20};
   return now + (*deadline - now) / 4 - wakeup_allowance;
 }
 
 /// Returns whether the lock's server is known to be down: either its circuit breaker is open, or a
 /// request has timed out and the server has not responded since. The second check is needed because
-/// the timeout of a fail-closed lock does not open the breaker.
+/// a network timeout does not open the breaker if the request was for a fail-closed lock.
 bool is_known_to_be_down(const RoutedLock& lock) {
   return lock.is_breaker_open() || lock.server().health().has_shared_failure();
 }
@@ -75,8 +76,9 @@ class TurnWait final : public Operation {
 }  // namespace
 
 void Turns::wait_behind_earlier_calls() {
-  // A call with a timeout does not queue behind the earlier calls, because the delay could make it
-  // fail: another process may take the lock meanwhile, or less than a network timeout may remain.
+  // A call with a timeout skips this wait, because the delay could make its acquire fail: another
+  // process may take the lock in the meantime, or the time left may become shorter than the network
+  // timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
   if (driver_.wait().deadline || std::ranges::any_of(hold_.pending_calls, has_deadline)) return;
   if (hold_.thread_has_other_hold()) return;
@@ -111,9 +113,9 @@ void Turns::take_turn_if_free(std::size_t index) {
   wait_for_turn(index, *turn_first_needed_at_);
 }
 
-/// After an outage, a call holds the key's turn so that later calls of this process cannot overtake
-/// it. This function gives up the turn once overtaking is no longer possible, because the call's
-/// acquire has finished or has joined the lock's regular FIFO queue.
+/// Gives up turns that the call no longer needs. While it acquires a key after an outage, a call
+/// keeps that key's turn so that later calls of this process cannot overtake it. They can no longer
+/// do so once the acquire has finished, or has joined the local queue or the queue in memcached.
 void Turns::end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next_step) const {
   if (!next_step) {
     // If this call is nested in another acquire of the same key, the turn belongs to that outer

@@ -135,8 +135,8 @@ class LockedWorker::State {
   }
 
  private:
-  /// One period of leadership, during which the application's worker function runs. Has the stop
-  /// source for that function, and the reason for the first stop request.
+  /// The state of one period of leadership, that is, one run of the application's worker function.
+  /// `stop` asks the function to return, and `stop_reason` records why it was first asked.
   struct Leadership {
     std::stop_source stop;
     std::shared_ptr<std::atomic<const char*>> stop_reason =
@@ -188,9 +188,9 @@ class LockedWorker::State {
     last_error_ = detail::text_or_out_of_memory([&] { return error; });
   }
 
-  /// Waits for the lock. If the worker's status is `failing`, it first calls try_lock_for(0). Any
-  /// response from memcached clears that status, whereas a blocking acquire would not return, and
-  /// so not clear it, for as long as another process is the leader.
+  /// Waits for the lock. If the worker's status is `failing`, a non-blocking attempt first checks
+  /// whether memcached responds again, so that the status can be cleared. The blocking acquire
+  /// cannot serve as that check, because it does not return while another process is the leader.
   void acquire(const std::stop_token& worker_stop_token) {
     const bool is_held = status().state == WorkerState::failing &&
                          lock_.try_lock_for(milliseconds(0), worker_stop_token);
