@@ -4,8 +4,8 @@
 namespace memcachedlock::detail {
 
 /// Returns whether MEMCACHEDLOCK_NOTIFY disables the UDP notifications that tell waiters they got a
-/// lock. An unrecognized value also disables them and logs one warning, because operators use this
-/// setting to guard against forged datagrams, and a typo must not leave them unprotected.
+/// lock. An unrecognized value also disables them and logs one warning, because operators turn
+/// notifications off to guard against forged datagrams, and a typo must not leave notifications on.
 bool notifications_disabled();
 /// Returns whether MEMCACHEDLOCK_NOTIFY explicitly enables notifications.
 bool notifications_explicitly_enabled();

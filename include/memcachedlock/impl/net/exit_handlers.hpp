@@ -1,12 +1,13 @@
 // Keeps the exit handlers of OpenSSL and Cyrus SASL from freeing state that our threads still use.
-// Background threads run until our own exit handler, and static objects release locks even later.
+// Those handlers can run while we still send requests, because background threads stop only in our
+// own exit handler, and the destructors of static objects may release locks after that.
 #pragma once
 
 namespace memcachedlock::detail {
 
 /// An instance must exist during every call that may reach OpenSSL. The first instance initializes
-/// OpenSSL without its exit handler. If the application initialized OpenSSL earlier, OpenSSL's
-/// cleanup waits until all instances are destroyed.
+/// OpenSSL without its exit handler. If the application initialized OpenSSL earlier, that handler
+/// is already registered, so its cleanup is made to wait until all instances are destroyed.
 class OpenSslExitGuard {
  public:
   OpenSslExitGuard() noexcept;

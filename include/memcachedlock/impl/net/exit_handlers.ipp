@@ -41,9 +41,9 @@ void register_sasl_exit_handler() {
   });
 }
 
-/// Initializes the SASL library one extra time. Its initialization is reference-counted, so
-/// libmemcached's exit handler then cannot shut it down. The function is found with dlsym() so that
-/// applications need not link against SASL.
+/// Initializes the SASL library one extra time. SASL counts its initializations, so the extra one
+/// keeps libmemcached's exit handler from shutting SASL down. sasl_client_init() is found with
+/// dlsym() so that applications need not link against SASL.
 void keep_sasl_initialized() {
   using SaslClientInit = int (*)(const void* callbacks);
   if (const auto sasl_init =
@@ -51,8 +51,8 @@ void keep_sasl_initialized() {
     sasl_init(nullptr);
 }
 
-/// Throws a timeout, because any other kind of Failure would trigger a diagnostic probe of the
-/// server and delay the exit.
+/// Fails an authentication because the process is exiting. The Failure is of the timeout kind,
+/// because any other kind would trigger a diagnostic probe of the server and delay the exit.
 [[noreturn]] void raise_process_exiting() {
   throw Failure(Failure::Kind::timeout,
                 "cannot authenticate while the process is exiting; stop the thread earlier");
@@ -67,7 +67,8 @@ OpenSslExitGuard::OpenSslExitGuard() noexcept {
   if (!is_usable_ || are_handlers_registered.exchange(true)) return;
   pthread_atfork(nullptr, nullptr, [] { openssl_guard_count = 0; });
 #if OPENSSL_VERSION_NUMBER < 0x40000000L  // OpenSSL 4 has no exit handler.
-  // OpenSSL calls this handler after it starts rejecting new users and before it frees anything.
+  // OpenSSL calls this handler during its cleanup, when OPENSSL_init_ssl() already fails but
+  // nothing has been freed yet.
   OPENSSL_atexit([] { wait_until_zero(openssl_guard_count); });
 #endif
 }

@@ -57,7 +57,8 @@ class PendingGrant {
 ///
 /// The socket has no dedicated thread. One of the waiting threads reads it and wakes the others
 /// (the leader/followers pattern). Acquires from event loops have no waiting thread, so the
-/// background thread that runs them reads it. A holder also reads it when it releases.
+/// background thread that runs them reads the socket. A holder also reads the socket when it
+/// releases its lock.
 class NotificationSocket : public std::enable_shared_from_this<NotificationSocket> {
  public:
   NotificationSocket() = default;
@@ -78,8 +79,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// Sends the grant as a datagram, even to a waiter of this process.
   void send(const Entry& waiter, const GrantNotice& grant);
 
-  /// Tells a holder that a waiter is queued behind it, which saves the holder a request when it
-  /// releases. Does not block.
+  /// Tells a holder that a waiter is queued behind it, which saves the holder a round trip when it
+  /// releases the lock. Does not block.
   void notify_of_waiter(const Entry& holder);
   /// Returns whether the holder with this acquisition id was told since the last call that a waiter
   /// is queued behind it.
@@ -99,10 +100,12 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void note_notified();
   /// Records that a waiter discovered its grant by polling, so the notification was missed.
   void note_missed_notification();
-  /// Returns how many notifications came too late for their waiters since the last call.
+  /// Returns how many notifications have arrived, since the last call, for waiters that had already
+  /// stopped waiting.
   [[nodiscard]] unsigned take_late_count() { return late_notification_count_.exchange(0); }
 
-  /// A thread that is waiting for a notification. One Reader reads the socket on behalf of all.
+  /// A thread that is waiting for a notification. Only one of these threads reads the socket at a
+  /// time, and it delivers the notifications for the others too.
   class Reader {
    public:
     virtual ~Reader() = default;
@@ -125,7 +128,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
  private:
   // A missed notification adds 2 to `unreliability_score_`, and a received one subtracts 1. The
   // score therefore rises when more than a third are missed, and waiters stop relying on
-  // notifications at this value.
+  // notifications once it reaches the threshold below.
   static constexpr int unreliability_threshold = 5;
   static constexpr int max_unreliability_score = 8;
   static constexpr std::chrono::seconds reopen_interval{5};

@@ -186,6 +186,7 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
   hints.ai_socktype = SOCK_DGRAM;
   hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
   addrinfo* results = nullptr;
+  // The port is arbitrary (9 is the discard service), because nothing is sent to it.
   if (getaddrinfo(peer.c_str(), "9", &hints, &results) != 0) return std::nullopt;
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> results_owner(results, &freeaddrinfo);
   const int route_probe_socket = make_udp_socket(results->ai_family);
@@ -321,8 +322,8 @@ void NotificationSocket::notify_of_waiter(const Entry& holder) {
 }
 
 void NotificationSocket::record_waiter_notice(std::string_view holder_id) {
-  // Dropping the oldest notice is safe, because it only costs that holder one more request on
-  // release.
+  // Dropping the oldest notice is safe, because the holder that it was meant for only needs one
+  // more round trip to release its lock.
   constexpr std::size_t max_notices = 64;
   const MutexLock lock(mutex_);
   if (holders_with_waiters_.size() == max_notices)
@@ -345,8 +346,9 @@ void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
 void NotificationSocket::send(std::string_view notify_address, const std::string& message) {
   const auto endpoint = decode(notify_address);
   if (!endpoint) return;
-  // A process that advertises a loopback address runs on the memcached server's host. We are on the
-  // same host only if we also reach the server over loopback.
+  // A process that advertises a loopback address runs on the memcached server's host. A datagram to
+  // that address reaches it only if we run on that host too, which we know only if our own socket
+  // is bound to loopback.
   if (endpoint->is_loopback()) {
     const auto current_channel = channel();
     if (!current_channel || !current_channel->is_loopback) return;

@@ -14,8 +14,8 @@ inline constexpr const char* auth_required_message =
     "requires authentication (SASL): set ClientOptions::sasl_user, with Protocol::binary";
 
 struct ServiceProblem {
-  /// The cause and advice. An error message puts this after the server's name, or after "is
-  /// unavailable:" if the problem is transient.
+  /// What is wrong and how to fix it. An error message puts this text after the server's name, or
+  /// after "is unavailable:" if the problem is transient.
   std::string text;
   bool is_transient = false;      ///< The problem may resolve itself.
   bool is_not_listening = false;  ///< Nothing is listening at the address.

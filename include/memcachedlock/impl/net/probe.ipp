@@ -28,8 +28,8 @@ struct ProbeTarget {
 };
 
 /// Sends `request` on a new connection and returns the first bytes of the response, or the whole
-/// response if it is a node list. Returns "" if the server closed the connection without
-/// responding, and nullopt if it reset the connection.
+/// response if it lists the nodes of a cluster (`config get cluster`). Returns "" if the server
+/// closed the connection without responding, and nullopt if it reset the connection.
 std::optional<std::string> query_unless_reset(const ProbeTarget& target, std::string_view request) {
   const auto deadline = target.deadline;
   const auto remaining = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
@@ -59,8 +59,8 @@ constexpr const char* unsuitable_proxy_message =
     "is a proxy that does not forward every command that locks need, or that routes to several "
     "servers: use the addresses of the memcached servers behind it";
 
-// This message only suggests that the server is a proxy, because a connection can also break by
-// chance.
+// This message names a proxy as a possible cause only, because a connection to a real memcached can
+// also happen to close during the probe.
 constexpr const char* partial_support_message =
     "it responds to some commands and closes the connection on others; if it is a proxy, use the "
     "addresses of the memcached servers behind it";
@@ -111,8 +111,8 @@ std::optional<bool> requires_auth(const ProbeTarget& target) {
   return response[status_offset] != unknown_command_status;
 }
 
-/// Describes the service that sent this response to `version`. Returns null if it may be a usable
-/// memcached.
+/// Explains why a service is unusable, judging by its `response` to memcached's `version` command.
+/// Returns null if the service may be a usable memcached.
 const char* describe_wrong_service(std::string_view response) {
   if (response.starts_with("CLIENT_ERROR unauthenticated")) {
     return "requires text protocol authentication (-Y), which libmemcached does not support: use "
@@ -209,7 +209,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
       return diagnose_closed_connection(target, options, /*was_reset=*/!version_response);
     return response.starts_with('V') ? detect_proxy_from_stats(target, response) : std::nullopt;
   } catch (const Failure& failure) {
-    // After a timeout there is no diagnosis, and the caller throws its original error.
+    // The probe's own failure serves as the diagnosis, unless it is a timeout. A timeout reveals
+    // nothing, so the caller then throws its original error.
     if (failure.kind == Failure::Kind::misconfigured) return ServiceProblem{failure.what()};
     if (failure.kind == Failure::Kind::not_listening)
       return ServiceProblem{.text = failure.what(), .is_transient = true, .is_not_listening = true};

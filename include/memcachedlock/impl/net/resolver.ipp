@@ -30,7 +30,7 @@ namespace memcachedlock::detail {
 namespace {
 
 struct DnsResponse : Resolved {
-  std::string error = {};  // If there are no addresses, the cause and advice.
+  std::string error = {};  // Why the lookup found no addresses, and how to fix that.
 };
 
 /// Caches the last successful DNS response for one name. A forked child inherits the cache.
@@ -105,7 +105,7 @@ DnsResponse call_getaddrinfo(const std::string& host, int flags) {
   return response;
 }
 
-/// One call of the system's resolver. All threads that need this name wait for it.
+/// One getaddrinfo() call, whose result is shared by all threads that are resolving the same name.
 struct Lookup {
   /// Returns nullopt if the lookup has not finished by `deadline`.
   std::optional<DnsResponse> wait_until(Clock::time_point deadline) {
@@ -129,8 +129,9 @@ struct InFlightLookups {
     return per_process.get();
   }
 
-  /// Starts a lookup or joins the one in flight. Sets `did_join_existing` in the latter case, in
-  /// which a failure may be outdated, because DNS may have been fixed since that lookup began.
+  /// Returns the lookup of `host` that is in flight and sets `did_join_existing`, or else starts a
+  /// new lookup. If a joined lookup fails, its result may be outdated, because DNS may have been
+  /// fixed since that lookup began.
   std::shared_ptr<Lookup> start_or_join(const std::string& host, bool& did_join_existing) {
     const MutexLock lock(mutex);
     std::shared_ptr<Lookup>& lookup = in_flight[host];

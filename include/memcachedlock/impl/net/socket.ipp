@@ -52,8 +52,9 @@ Descriptor connect_to(const std::string& numeric_host, std::uint16_t port, milli
 }
 
 /// Tries the addresses in order, giving each an equal share of the remaining time, and returns the
-/// first that connects, with its socket. If all fail, throws the first address's error, because
-/// this host may simply have no route to the others.
+/// first that connects, with its socket. If all fail, throws the first address's error. The later
+/// errors are less informative, because this host may simply have no route to those addresses (IPv6
+/// addresses come last).
 std::pair<std::string, Descriptor> connect_to_any(const std::vector<std::string>& addresses,
                                                   std::uint16_t port, Clock::time_point deadline) {
   std::optional<Failure> first_failure;
@@ -76,8 +77,9 @@ std::string first_reachable_address(const Resolved& dns_result, std::uint16_t po
   return connect_to_any(dns_result.addresses, port, deadline).first;
 }
 
-/// Throws a specific Failure for some plaintext responses to a TLS handshake, because OpenSSL
-/// reports the same error for all of them.
+/// Throws a specific Failure if the response to a TLS handshake is plaintext that reports
+/// memcached's connection limit or does not come from memcached. OpenSSL would report the same
+/// error for every plaintext response.
 void reject_plaintext_response(std::string_view bytes) {
   if (bytes.empty() || bytes.front() < ' ') return;
   if (bytes.starts_with(connection_limit_response))

@@ -25,9 +25,9 @@ class OpenSslScope : private ForkBlocker, public OpenSslExitGuard {
   [[nodiscard]] static std::string reason();
 };
 
-/// Returns the context for new connections. Keeps returning the previous context while changed
-/// files are unusable, for example when a certificate has been replaced but its key has not. Throws
-/// Failure.
+/// Returns the context for new connections. If the TLS files have changed but cannot be loaded,
+/// returns the previous context. This happens, for example, when a certificate has been replaced
+/// but its key has not. Throws Failure.
 std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& openssl_scope);
 
 /// Returns the options with absolute paths, because the process may change its working directory.

@@ -82,7 +82,8 @@ int verify_chain(X509_STORE_CTX* store_context, void* /*unused*/) {
   return X509_verify_cert(store_context) == 1 ? 1 : 0;
 }
 
-/// Throws Failure unless `result` says that OpenSSL has read the file.
+/// Throws Failure unless `result`, the return value of the OpenSSL call that loaded `file`,
+/// indicates success.
 void throw_unless_file_loaded(int result, const std::string& file,
                               std::string_view expected_content) {
   if (result == 1) return;

@@ -47,8 +47,9 @@ class TlsRelay {
   [[nodiscard]] bool has_accepted() const noexcept { return has_accepted_connection_.load(); }
 
   enum class Until { sent, responded };
-  /// The maximum payload of a TLS record, in bytes. Requests passed to forward_request() may be up
-  /// to twice this size, because they must fit into the socket buffers while nobody reads them.
+  /// The maximum payload of a TLS record, in bytes. A request passed to forward_request() must not
+  /// exceed twice this size. No thread reads the loopback connection while libmemcached writes that
+  /// request, so it must fit into the socket buffers.
   static constexpr std::size_t max_tls_record_size = 16'384;
   /// Sends to the server any request bytes that libmemcached has written to the loopback connection
   /// and that the relay thread has not forwarded yet. Throws Failure.
@@ -69,10 +70,11 @@ class TlsRelay {
   /// These two functions return whether they forwarded any bytes.
   bool forward_request_bytes(Clock::time_point deadline) MCL_REQUIRES(mutex_);
   bool forward_response(Clock::time_point deadline) MCL_REQUIRES(mutex_);
-  /// Stops the relay and shuts down the local socket, so that libmemcached sees a closed
+  /// Stops the relay and shuts down the loopback connection, so that libmemcached sees a closed
   /// connection.
   void stop_relaying() noexcept MCL_REQUIRES(mutex_);
-  /// Sets the epoll `events` on the local and server connections that wake the relay thread.
+  /// Selects which `events` on libmemcached's connection and the server connection wake the relay
+  /// thread. `operation` is EPOLL_CTL_ADD or EPOLL_CTL_MOD.
   void set_epoll_events(std::uint32_t events, int operation) noexcept MCL_REQUIRES(mutex_);
 
   const std::chrono::milliseconds operation_timeout_;

@@ -188,8 +188,8 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   if (has_stopped_.load()) throw Failure(Failure::Kind::disconnected, connection_closed_message);
   assert(libmemcached_socket_.get() >= 0);
   set_epoll_events(0, EPOLL_CTL_MOD);
-  // An exception leaves the epoll events disabled, which is safe because the connection is
-  // discarded.
+  // The epoll events are now disabled, so the relay thread stays asleep. If an exception is thrown
+  // below, they remain disabled, which is safe because the connection is then discarded.
   write();
   const auto deadline = Clock::now() + limit;
   bool is_done = forward_request_bytes(deadline) && until == Until::sent;

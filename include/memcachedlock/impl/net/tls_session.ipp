@@ -186,7 +186,8 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
   const int ssl_error = SSL_get_error(ssl, count);
   if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) raise_tls_failure();
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
-    // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
+    // If this host's OpenSSL configuration allows anonymous ciphers, a handshake can succeed
+    // without any certificate. Reject such a session, because the server has not been verified.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
       throw Failure(
           Failure::Kind::misconfigured,
@@ -217,7 +218,8 @@ CertificateExpiry TlsSession::certificate_expiry() const {
   CertificateExpiry expiry{
       expiry_of(sk_X509_value(chain, 0)), expiry_of(SSL_get_certificate(ssl_.get())), {}};
   add_ca_expiry_times(chain, 1, expiry);
-  // The client's chain may continue in the CA file, so build the full chain first.
+  // Some issuers of the client certificate may be only in the CA file, so let OpenSSL build the
+  // client's full chain before reading it.
   SSL_build_cert_chain(ssl_.get(),
                        SSL_BUILD_CHAIN_FLAG_UNTRUSTED | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
   STACK_OF(X509)* client_chain = nullptr;

@@ -29,7 +29,8 @@ struct BootClock {
 using Clock = BootClock;
 
 /// Returns the longest interval that our clock can measure while another host's clock measures
-/// `time`. NTP changes the rate of each clock by at most 500 ppm, so they differ by at most 0.1%.
+/// `time`. NTP changes the rate of each clock by at most 500 ppm, so the two rates differ by at
+/// most 0.1%.
 template <class Duration>
 constexpr Duration with_clock_drift(Duration time) {
   return time + time / 1'000;

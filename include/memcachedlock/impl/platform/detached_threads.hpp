@@ -14,9 +14,9 @@
 namespace memcachedlock::detail {
 
 /// The background threads that serve a memcached server exit when its last client is destroyed,
-/// which is often just before exit() or dlclose(). Those calls must wait for the exiting threads,
-/// which are still running this library's code and OpenSSL's per-thread cleanup. The threads are
-/// detached because ThreadSanitizer reports unjoined threads as leaks. Thread-safe.
+/// which is often just before exit() or dlclose(). exit() and dlclose() must wait for these
+/// threads, which may still be running this library's code and OpenSSL's per-thread cleanup. The
+/// threads are detached because ThreadSanitizer reports unjoined threads as leaks. Thread-safe.
 class DetachedThreads {
  public:
   /// Detaches `thread`, which must be the calling thread and about to exit, and records its id.

@@ -4,9 +4,10 @@
 namespace memcachedlock::detail {
 
 /// Create an instance around a call into a library that has global mutexes, such as OpenSSL. It
-/// delays fork(), because the child would inherit those mutexes in the locked state. A fork waits
-/// until at most 300 ms after the newest instance was created, because a call that takes longer is
-/// most likely waiting for the network and holds no mutex. Instances must not be nested.
+/// delays fork(), because the child would inherit those mutexes in the locked state. fork() waits
+/// for all instances to be destroyed, but gives up 300 ms after the newest one was created, because
+/// a call that takes longer is most likely waiting for the network and holds no mutex. Instances
+/// must not be nested.
 class ForkBlocker {
  public:
   ForkBlocker() noexcept;

@@ -50,9 +50,10 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
 /// - glibc's internal mutexes, which a lookup locks when it starts and finishes and when its thread
 ///   exits. A child that inherits a locked one can never resolve a name, so fork() waits for
 ///   lookups.
-/// - The resolver state, including its socket. glibc stores it in the thread's stack and reuses
-///   that stack for a later thread without clearing it. The later thread would use the old socket,
-///   and lock a resolver mutex on exit. Each lookup therefore gets a stack that glibc never reuses.
+/// - The resolver's per-thread state, including its socket. glibc stores that state in the thread's
+///   stack, and reuses the stack for a later thread without clearing it. The later thread would use
+///   the old socket, and lock a resolver mutex on exit. Each lookup therefore runs on a stack that
+///   we map ourselves, which glibc never reuses.
 inline void run_name_lookup(const std::function<void()>& look_up) noexcept {
   const ForkBlocker fork_blocker;
   if (!run_on_new_stack(look_up)) look_up();

@@ -12,11 +12,11 @@
 
 namespace memcachedlock::detail {
 
-/// Decides whether a thread pool may start or keep extra threads (all but its first). They only
-/// improve throughput, so the library leaves half of the system's thread limit to the application.
-/// If thread creation fails anyway, a one-minute shortage begins, during which the extra threads
-/// are cut to a quarter to make room for lease renewal threads and for the application.
-/// Thread-safe.
+/// Decides whether a thread pool may start or keep extra threads (all but its first). Extra threads
+/// only improve throughput, so the library leaves half of the system's thread limit to the
+/// application. If thread creation fails anyway, the budget treats the next minute as a thread
+/// shortage, and cuts the number of extra threads to a quarter to make room for lease renewal
+/// threads and for the application. Thread-safe.
 class PoolBudget {
  public:
   /// The limit from set_thread_limit(), or 0 for none. A forked child inherits it.
@@ -67,7 +67,7 @@ class PoolBudget {
     return until != Clock::time_point{} && Clock::now() < until;
   }
 
-  // Half of task_limit(), or 0 before the first read.
+  // Half of task_limit(), or 0 until allows_another_thread() has first read that limit.
   std::atomic<std::size_t> half_system_thread_limit_{0};
   std::atomic<Clock::time_point> next_system_limit_read_{};
   std::atomic<std::size_t> extra_thread_count_{0};

@@ -52,8 +52,8 @@ WipeOnForkByte* make_wipe_on_fork_byte() noexcept {
 WipeOnForkByte* const wipe_on_fork_byte = make_wipe_on_fork_byte();
 
 void before_fork() MCL_ATTRIBUTE(acquire_capability(atfork_mutex)) {
-  // If this process was created by clone(2), it may have inherited the mutexes below in the locked
-  // state. process_generation() detects that and resets them.
+  // If this process was created by clone(2), it may have inherited the two mutexes that this
+  // function locks in the locked state. process_generation() detects that and resets them.
   (void)process_generation();
   ForkBlocker::pause_all();  // This call can block, so it must not run while atfork_mutex is held.
   atfork_mutex.lock();

@@ -7,9 +7,10 @@
 namespace memcachedlock::detail {
 
 /// A std::stop_source that signals the loss of a resource that only this process owns. A forked
-/// child has a copy of the source, on which the library requests a stop within a second after the
-/// parent exits (as it does in daemon()). The stop is not requested earlier, because a stop
-/// callback that writes to a pipe would reach the parent, which still owns the resource.
+/// child inherits a copy of the source but not the resource. The library requests a stop on that
+/// copy within a second after the parent exits, which happens in daemon(), for example. It does not
+/// do so while the parent is running, because a stop callback in the child could write to a shared
+/// pipe and make the parent believe that it has lost the resource.
 ///
 /// The child's copy is never stopped if the parent had application threads other than the one that
 /// forked. Their stop callbacks live on stacks that the child reuses for new threads, and may block

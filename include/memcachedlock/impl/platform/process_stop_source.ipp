@@ -52,7 +52,7 @@ struct StopSourceRegistry {
     }
   }
   /// Returns whether all other threads belong to the library. The link count of /proc/self/task is
-  /// the number of threads plus two.
+  /// the number of threads plus two, and the calling thread accounts for one more link.
   static bool has_only_library_threads() {
     struct stat task_directory {};
     return stat("/proc/self/task", &task_directory) == 0 &&

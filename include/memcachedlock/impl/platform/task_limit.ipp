@@ -22,7 +22,8 @@ auto open_to_read(const std::string& path) {
 }
 
 /// Returns the lowest `pids.max` of `cgroup_path` and its ancestors. The mount point itself is
-/// checked too, because a container may see its own cgroup there, whatever the cgroup's name.
+/// checked too, because a container may have its own cgroup mounted there, whatever path
+/// /proc/self/cgroup reports.
 std::size_t lowest_cgroup_limit(const std::string& mount_point, std::string cgroup_path) {
   std::size_t lowest_limit = std::numeric_limits<std::size_t>::max();
   for (cgroup_path += '/'; cgroup_path.starts_with('/');) {

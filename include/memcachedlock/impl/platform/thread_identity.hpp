@@ -26,9 +26,9 @@ struct ThreadObject {
 };
 using ThreadObjects = std::vector<ThreadObject>;
 enum class ThreadObjectKind { lease, outer_attempt };
-/// Returns the calling thread's list of leases or of outer transaction attempts, depending on
-/// `kind`. The list lives until the thread exits. Returns null if the thread has never called
-/// this_thread_token().
+/// Returns the calling thread's list of leases, or its list of transaction attempts that run under
+/// a DeferredWaits (OuterAttempt), depending on `kind`. The list lives until the thread exits.
+/// Returns null if the thread has never called this_thread_token().
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept;
 
 }  // namespace memcachedlock::detail
