@@ -18,26 +18,27 @@ int inspect_lock(const CommonOptions& common, const std::string& key);
 
 struct ListOptions {
   /// Print only the keys, one per line, in the form that the other subcommands accept.
-  bool names = false;
-  milliseconds within{60'000};  ///< total time limit for listing all servers
+  bool prints_only_keys = false;
+  milliseconds time_limit{60'000};  ///< total time limit for listing all servers
 };
 /// Prints all locks. If a server can't be listed, reports that and prints the locks of the other
 /// servers.
 int list(const CommonOptions& common, const ListOptions& options);
 
-/// Forcibly releases a lock. Prompts for confirmation on the terminal unless `yes` is set.
-int break_lock(const CommonOptions& common, const std::string& key, bool yes);
+/// Forcibly releases a lock. Prompts for confirmation on the terminal unless `skips_confirmation`
+/// is set.
+int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation);
 
 /// Checks the health and configuration of the servers. A certificate that expires soon always
-/// causes a warning, but affects the exit status only if `fails_on_expiry` is set.
-int doctor(const CommonOptions& common, bool fails_on_expiry);
+/// causes a warning, but affects the exit status only if `fails_on_expiring_cert` is set.
+int doctor(const CommonOptions& common, bool fails_on_expiring_cert);
 
 int show_servers(const CommonOptions& common);
 
 struct MoveServersOptions {
   std::string to;  ///< the new server list
   MoveOptions move;
-  bool yes = false;
+  bool skips_confirmation = false;
 };
 /// Switches all clients to a new server list. Prompts for confirmation on the terminal unless
 /// `options.yes` is set.

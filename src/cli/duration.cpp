@@ -26,14 +26,14 @@ constexpr std::array<Unit, 6> duration_units{{
 
 /// Consumes and returns the longest prefix of `text` that consists of characters in
 /// `allowed_chars`. Also skips any whitespace after that prefix.
-std::string_view take_prefix(std::string_view& text, std::string_view allowed_chars) {
-  const std::string_view taken = text.substr(0, text.find_first_not_of(allowed_chars));
-  text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", taken.size()), text.size()));
-  return taken;
+std::string_view consume_prefix(std::string_view& text, std::string_view allowed_chars) {
+  const std::string_view prefix = text.substr(0, text.find_first_not_of(allowed_chars));
+  text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", prefix.size()), text.size()));
+  return prefix;
 }
 
-std::optional<double> take_number(std::string_view& text) {
-  const std::string_view digits = take_prefix(text, "0123456789.");
+std::optional<double> consume_number(std::string_view& text) {
+  const std::string_view digits = consume_prefix(text, "0123456789.");
   const char* const end = digits.data() + digits.size();
   double number = 0;
   const auto parse_result = std::from_chars(digits.data(), end, number, std::chars_format::fixed);
@@ -42,8 +42,8 @@ std::optional<double> take_number(std::string_view& text) {
 }
 
 /// Consumes the name of a unit and returns the unit's length in milliseconds.
-std::optional<double> take_unit(std::string_view& text) {
-  const std::string_view name = take_prefix(text, "abcdefghijklmnopqrstuvwxyz");
+std::optional<double> consume_unit(std::string_view& text) {
+  const std::string_view name = consume_prefix(text, "abcdefghijklmnopqrstuvwxyz");
   if (name.empty()) return std::nullopt;
   for (const Unit& unit : duration_units) {
     if (std::count(unit.names.begin(), unit.names.end(), name) > 0) return unit.milliseconds;
@@ -54,12 +54,12 @@ std::optional<double> take_unit(std::string_view& text) {
 }  // namespace
 
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
-  take_prefix(text, "");
+  consume_prefix(text, "");
   double total_ms = 0;
-  for (bool is_first = true; is_first || !text.empty(); is_first = false) {
-    const auto number = take_number(text);
+  for (bool is_first_number = true; is_first_number || !text.empty(); is_first_number = false) {
+    const auto number = consume_number(text);
     // Only a single number may lack its unit, because "1h30" could mean minutes or seconds.
-    const auto unit = is_first && text.empty() ? std::optional(1'000.0) : take_unit(text);
+    const auto unit = is_first_number && text.empty() ? std::optional(1'000.0) : consume_unit(text);
     if (!number || !unit) return std::nullopt;
     total_ms += *number * *unit;
   }

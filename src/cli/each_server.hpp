@@ -20,13 +20,13 @@ namespace memcachedlock::cli {
 template <class Query>
 auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds time_limit,
                        const Query& query) {
-  constexpr std::chrono::milliseconds max_start_interval{100};
-  const auto start_interval = std::min<std::chrono::milliseconds>(
-      max_start_interval, time_limit / 2 / std::ssize(client.servers()));
+  constexpr std::chrono::milliseconds max_stagger_delay{100};
+  const auto stagger_delay = std::min<std::chrono::milliseconds>(
+      max_stagger_delay, time_limit / 2 / std::ssize(client.servers()));
   std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> responses;
   for (const ServerAddress& server : client.servers()) {
     responses.push_back(std::async(std::launch::async | std::launch::deferred, query, server));
-    responses.back().wait_for(start_interval);
+    responses.back().wait_for(stagger_delay);
   }
   return responses;
 }

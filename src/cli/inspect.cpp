@@ -40,7 +40,7 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   const ServerAddress& key_server = client.server_of(key, common.scope);
   const std::string note = format_restart_guard(diagnose(client, key_server, /*rounds=*/1));
   if (!note.empty()) warn(fmt::format("{}: {}", key_server.to_string(), note));
-  return status::negative;
+  return status::negative_result;
 }
 
 namespace {
@@ -48,58 +48,60 @@ namespace {
 /// Appends the locks of one server to `locks`. If the query failed, reports the error and returns
 /// its exit status instead of throwing, because the locks of the other servers are still worth
 /// showing.
-int add_locks(std::future<std::vector<LockStatus>>& response, std::vector<LockStatus>& locks) {
+int append_server_locks(std::future<std::vector<LockStatus>>& response,
+                        std::vector<LockStatus>& locks) {
   return report_errors([&] {
-    auto found = response.get();
-    std::move(found.begin(), found.end(), std::back_inserter(locks));
+    auto server_locks = response.get();
+    std::move(server_locks.begin(), server_locks.end(), std::back_inserter(locks));
     return status::success;
   });
 }
 
 std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_server_column,
-                              bool color) {
+                              bool use_color) {
   std::vector<std::vector<std::string>> rows{lock_table_header()};
   if (shows_server_column) rows.front().emplace_back("SERVER");
   for (const LockStatus& lock : locks) {
     rows.push_back(lock_table_row(lock));
     if (shows_server_column) rows.back().push_back(lock.server);
-    add_move_column(rows, lock);
+    add_moves_to_column(rows, lock);
   }
-  return format_table(rows, color);
+  return format_table(rows, use_color);
 }
 
 }  // namespace
 
 int list(const CommonOptions& common, const ListOptions& options) {
   const MemcachedClient client = common.connect();
-  const auto deadline = std::chrono::steady_clock::now() + options.within;
-  auto responses = query_each_server(client, options.within, [&](const ServerAddress& server) {
+  const auto deadline = std::chrono::steady_clock::now() + options.time_limit;
+  auto responses = query_each_server(client, options.time_limit, [&](const ServerAddress& server) {
     const auto remaining =
         std::chrono::ceil<milliseconds>(deadline - std::chrono::steady_clock::now());
     return list_locks(client, server, std::max(remaining, milliseconds(1)));
   });
   std::vector<LockStatus> locks;
-  int result = status::success;
-  for (auto& response : responses) result = std::max(result, add_locks(response, locks));
+  int exit_status = status::success;
+  for (auto& response : responses)
+    exit_status = std::max(exit_status, append_server_locks(response, locks));
   const Scope scope(client, common.scope);
   std::erase_if(locks, [&](const LockStatus& lock) { return !scope.contains(lock); });
 
-  std::string names;
+  std::string key_lines;
   nlohmann::json json_output = nlohmann::json::array();
   for (const LockStatus& lock : locks) {
     const auto name = scope.name_of(lock);
-    if (name) names += *name + '\n';
-    if (!options.names) json_output.push_back(to_json(lock));
-    if (options.names && name) json_output.push_back(*name);
+    if (name) key_lines += *name + '\n';
+    if (!options.prints_only_keys) json_output.push_back(to_json(lock));
+    if (options.prints_only_keys && name) json_output.push_back(*name);
   }
   if (common.json) {
     print(format_json(json_output) + '\n');
-  } else if (options.names) {
-    print(names);
-  } else if (result == status::success || !locks.empty()) {
+  } else if (options.prints_only_keys) {
+    print(key_lines);
+  } else if (exit_status == status::success || !locks.empty()) {
     print(format_lock_table(locks, client.servers().size() > 1, common.color));
   }
-  return result;
+  return exit_status;
 }
 
 namespace {
@@ -123,17 +125,18 @@ bool ask_to_confirm_break(const CommonOptions& common, const LockStatus& lock) {
 
 }  // namespace
 
-int break_lock(const CommonOptions& common, const std::string& key, bool yes) {
+int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation) {
   const MemcachedClient client = common.connect();
   const auto lock = inspect(client, key, common.scope);
-  if (lock && !yes && !ask_to_confirm_break(common, *lock)) return status::negative;
+  if (lock && !skips_confirmation && !ask_to_confirm_break(common, *lock))
+    return status::negative_result;
   const Broken outcome = lock ? memcachedlock::break_lock(client, *lock) : Broken::changed;
-  const bool freed = outcome == Broken::freed;
+  const bool was_freed = outcome == Broken::freed;
   if (common.json) {
-    const nlohmann::json result{{"freed", freed},
+    const nlohmann::json result{{"freed", was_freed},
                                 {"holder", lock ? to_json(*lock) : nlohmann::json(nullptr)}};
     print(fmt::format("{}\n", format_json(result)));
-  } else if (freed) {
+  } else if (was_freed) {
     print(fmt::format("freed {}, which {} held\n", printable(key), format_holder(*lock)));
   } else if (lock) {
     print(fmt::format("{} is no longer held by {}, so nothing was changed\n", printable(key),
@@ -141,7 +144,7 @@ int break_lock(const CommonOptions& common, const std::string& key, bool yes) {
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
-  return freed ? status::success : status::negative;
+  return was_freed ? status::success : status::negative_result;
 }
 
 }  // namespace memcachedlock::cli

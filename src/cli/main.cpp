@@ -43,7 +43,7 @@ struct CommandLine {
   void add_wait_options(CLI::App& command);
   void add_mode_options(CLI::App& command);
   void add_lease_options(CLI::App& command);
-  void add_loss_options(CLI::App& command);
+  void add_lock_loss_options(CLI::App& command);
   void add_admin_commands();
   void add_servers_command();
   void add_key_option(CLI::App& command, const std::string& help_text);
@@ -57,26 +57,26 @@ struct CommandLine {
   ListOptions list;
   TopOptions top;
   MoveServersOptions move;
-  std::string color = "auto";
+  std::string color_mode = "auto";
   std::string key;
   std::vector<std::string> additional_keys;
   std::string shell_command;
   bool skips_confirmation = false;
-  bool fails_on_expiry = false;
+  bool fails_on_expiring_cert = false;
   std::function<int()> action;
 };
 
 /// Adds an option whose value is a duration, and passes the value to `set`.
 void add_duration_option(CLI::App& app, const std::string& name, const std::string& help_text,
                          const std::function<void(milliseconds)>& on_value) {
-  std::string names_for_message = name;
-  std::replace(names_for_message.begin(), names_for_message.end(), ',', '/');
-  const auto parse_value = [names_for_message, on_value](const std::string& value) {
+  std::string display_name = name;
+  std::replace(display_name.begin(), display_name.end(), ',', '/');
+  const auto parse_value = [display_name, on_value](const std::string& value) {
     if (const auto duration = parse_duration(value)) return on_value(*duration);
     throw UsageError(
         fmt::format("{}: \"{}\" is not a valid duration; use a value such as 500ms, 30s, 5min, "
                     "1h30m or 1d, or a number of seconds (maximum: 31 years)",
-                    names_for_message, value));
+                    display_name, value));
   };
   app.add_option_function<std::string>(name, parse_value, help_text)->type_name("DURATION");
 }
@@ -127,8 +127,8 @@ std::string find_subcommand(const CLI::App& app, std::vector<std::string>::const
   for (auto pos = begin; pos != end; ++pos) {
     if (!pos->starts_with('-')) return *pos;
     const CLI::Option* const option = app.get_option_no_throw(*pos);
-    const bool has_value = option != nullptr && option->get_items_expected_max() > 0;
-    if (has_value && ++pos == end) break;
+    const bool takes_value = option != nullptr && option->get_items_expected_max() > 0;
+    if (takes_value && ++pos == end) break;
   }
   return {};
 }
@@ -186,7 +186,7 @@ void CommandLine::add_common_options() {
                       "Set the network timeout for connecting and for each response (default: 1s)",
                       [this](milliseconds limit) { common.request_timeout = limit; });
   app.add_flag("--json", common.json, "Print the output as JSON");
-  app.add_option("--colour,--color", color, "Choose when to color the output (default: auto)")
+  app.add_option("--colour,--color", color_mode, "Choose when to color the output (default: auto)")
       ->check(CLI::IsMember({"auto", "always", "never"}))
       ->type_name("WHEN");
 }
@@ -230,7 +230,7 @@ void CommandLine::add_run_command() {
   add_wait_options(command);
   add_mode_options(command);
   add_lease_options(command);
-  add_loss_options(command);
+  add_lock_loss_options(command);
   command
       .add_option_function<std::string>(
           "--kill-mode",
@@ -241,7 +241,7 @@ void CommandLine::add_run_command() {
           "(mixed) (default: control-group)")
       ->check(CLI::IsMember({"control-group", "mixed"}))
       ->type_name("MODE");
-  command.add_flag("--no-fork,-F", run.in_place,
+  command.add_flag("--no-fork,-F", run.no_fork,
                    "Replace this process with the command, and hold the lock in a helper process");
   command.add_flag("--verbose", run.verbose,
                    "Report the current holder and the time spent waiting");
@@ -261,7 +261,7 @@ void CommandLine::add_wait_options(CLI::App& command) {
   command.add_flag_callback(
       "--no-wait,--nonblock,--nb,-n", [this] { run.wait = milliseconds(0); },
       "Give up instead of waiting if the lock is held");
-  add_number_option(command, "--conflict-exit-code,-E", run.conflict_status,
+  add_number_option(command, "--conflict-exit-code,-E", run.wait_timeout_exit_status,
                     "Exit with this status if the lock is not acquired in time (default: 1)")
       ->check(CLI::Range(0, 255));
   command.add_flag("--strict", run.strict,
@@ -317,7 +317,7 @@ void CommandLine::add_lease_options(CLI::App& command) {
       command, "--at-least",
       "Keep the key locked for at least this long, unless the command fails (default: 0)",
       [this](milliseconds time) { run.at_least = time; });
-  command.add_flag("--even-if-failed", run.even_if_failed,
+  command.add_flag("--even-if-failed", run.at_least_even_if_failed,
                    "Apply --at-least even if the command fails");
   command
       .add_option("--note", run.note,
@@ -325,19 +325,20 @@ void CommandLine::add_lease_options(CLI::App& command) {
       ->type_name("TEXT");
 }
 
-void CommandLine::add_loss_options(CLI::App& command) {
-  static const std::map<std::string, OnLost> actions{
+void CommandLine::add_lock_loss_options(CLI::App& command) {
+  static const std::map<std::string, OnLost> on_lost_by_name{
       {"term", OnLost::terminate}, {"kill", OnLost::kill}, {"ignore", OnLost::ignore}};
   command
       .add_option_function<std::string>(
-          "--on-lost", [this](const std::string& choice) { run.on_lost = actions.at(choice); },
+          "--on-lost",
+          [this](const std::string& choice) { run.on_lost = on_lost_by_name.at(choice); },
           "Terminate the command, kill it or let it continue if the lock is lost (default: term)")
       ->check(CLI::IsMember({"term", "kill", "ignore"}))
       ->type_name("ACTION");
   add_duration_option(
       command, "--grace",
       "Wait this long between SIGTERM and SIGKILL if the lock is lost (default: 10s)",
-      [this](milliseconds grace) { run.grace = grace; });
+      [this](milliseconds time) { run.sigkill_grace_period = time; });
 }
 
 void CommandLine::add_admin_commands() {
@@ -352,10 +353,10 @@ void CommandLine::add_admin_commands() {
   add_key_option(*inspect_command, "Inspect this key");
   CLI::App* list_command =
       add_command("list", "List all locks", [this] { return cli::list(common, list); });
-  list_command->add_flag("--names", list.names, "Print only the keys, one per line");
+  list_command->add_flag("--names", list.prints_only_keys, "Print only the keys, one per line");
   add_duration_option(*list_command, "--within",
                       "Limit the total time for listing all servers (default: 1m)",
-                      [this](milliseconds time) { list.within = time; });
+                      [this](milliseconds time) { list.time_limit = time; });
   CLI::App* top_command =
       add_command("top", "Monitor locks, queues and command rates (press q to quit)",
                   [this] { return cli::top(common, top); });
@@ -370,8 +371,8 @@ void CommandLine::add_admin_commands() {
   add_key_option(*break_command, "Release this key");
   break_command->add_flag("--yes,-y", skips_confirmation, "Skip the confirmation prompt");
   add_command("doctor", "Check the health and configuration of the servers",
-              [this] { return doctor(common, fails_on_expiry); })
-      ->add_flag("--fail-on-expiry", fails_on_expiry,
+              [this] { return doctor(common, fails_on_expiring_cert); })
+      ->add_flag("--fail-on-expiry", fails_on_expiring_cert,
                  "Exit with status 1 if a certificate expires within two weeks");
 }
 
@@ -392,8 +393,8 @@ void CommandLine::add_servers_command() {
       [this](milliseconds time) { move.move.wait = time; });
   add_repeated_option(command, "--gone",
                       "Skip this server of the old list, which has failed permanently",
-                      [this](const std::string& servers_gone) {
-                        for (const ServerAddress& server : parse_servers(servers_gone)) {
+                      [this](const std::string& failed_servers) {
+                        for (const ServerAddress& server : parse_servers(failed_servers)) {
                           move.move.gone.push_back(server);
                         }
                       })
@@ -407,7 +408,7 @@ void CommandLine::add_servers_command() {
           "--finish", [this] { move.move.part = MoveOptions::Part::finish; },
           "Complete a change that was started with --begin")
       ->excludes(begin);
-  command.add_flag("--yes,-y", move.yes, "Skip the confirmation prompt");
+  command.add_flag("--yes,-y", move.skips_confirmation, "Skip the confirmation prompt");
   command.callback([this] { action = [this] { return cli::move_servers(common, move); }; });
 }
 
@@ -430,8 +431,8 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   std::for_each(arguments.begin(), arguments.end(), escape_argument);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects reverse order
   app.parse(arguments);
-  common.color = color == "always" || (color == "auto" && isatty(STDOUT_FILENO) != 0 &&
-                                       std::getenv("NO_COLOR") == nullptr);
+  common.color = color_mode == "always" || (color_mode == "auto" && isatty(STDOUT_FILENO) != 0 &&
+                                            std::getenv("NO_COLOR") == nullptr);
   if (!app.got_subcommand("run")) return;
   if (!shell_command.empty()) {
     if (!run.command.empty())
@@ -447,17 +448,17 @@ void CommandLine::parse(std::vector<std::string> arguments) {
 /// Joins the arguments up to and including the name of the first option, for use in an error
 /// message. The rest is omitted because it may be a secret, as in `--password x`, `-px`, or a
 /// private key that the shell has split into words.
-std::string up_to_first_option(const std::vector<std::string>& words) {
-  std::vector<std::string> shown;
+std::string join_up_to_first_option(const std::vector<std::string>& words) {
+  std::vector<std::string> shown_words;
   for (const std::string& word : words) {
-    const bool is_short = word.starts_with('-') && !word.starts_with("--");
-    shown.push_back(word.substr(0, is_short ? 2 : word.find_first_of("=\n")));
+    const bool is_short_option = word.starts_with('-') && !word.starts_with("--");
+    shown_words.push_back(word.substr(0, is_short_option ? 2 : word.find_first_of("=\n")));
     if (word.starts_with('-') || word.ends_with("--")) break;
   }
-  return fmt::format("{}", fmt::join(shown, " "));
+  return fmt::format("{}", fmt::join(shown_words, " "));
 }
 
-constexpr const char* dash_advice = "; if the key begins with a dash, write --key=-NAME";
+constexpr const char* key_with_dash_advice = "; if the key begins with a dash, write --key=-NAME";
 
 bool is_option(const std::string& word) { return word.starts_with('-'); }
 
@@ -468,20 +469,22 @@ std::string explain_missing_command(const CommandLine& command_line,
   constexpr const char* command_names = "run, inspect, list, top, break, doctor, servers";
   if (!unparsed_words.empty() && is_option(unparsed_words.front()))
     return fmt::format("expected a command before {}; the commands are: {}",
-                       up_to_first_option(unparsed_words), command_names);
+                       join_up_to_first_option(unparsed_words), command_names);
   if (word.empty()) return fmt::format("missing command; the commands are: {}", command_names);
   return fmt::format("unknown command \"{}\"; the commands are: {}", word, command_names);
 }
 
 std::string explain_extra_arguments(const CommandLine& command_line,
                                     const std::vector<std::string>& unparsed_words) {
-  const bool any_option = std::any_of(unparsed_words.begin(), unparsed_words.end(), is_option);
-  const char* advice = any_option ? dash_advice : "";
+  const bool has_unparsed_option =
+      std::any_of(unparsed_words.begin(), unparsed_words.end(), is_option);
+  const char* advice = has_unparsed_option ? key_with_dash_advice : "";
   if (command_line.app.got_subcommand("run")) {
     const bool has_command = !command_line.run.command.empty();
-    advice = has_command && any_option ? "; run has no such option" : "; put the command after --";
+    advice = has_command && has_unparsed_option ? "; run has no such option"
+                                                : "; put the command after --";
   }
-  return fmt::format("unexpected arguments: {}{}", up_to_first_option(unparsed_words), advice);
+  return fmt::format("unexpected arguments: {}{}", join_up_to_first_option(unparsed_words), advice);
 }
 
 /// Explains a parse error: what is wrong, and what to write instead.
@@ -490,7 +493,7 @@ std::string explain_parse_error(const CommandLine& command_line, const CLI::Pars
   if (dynamic_cast<const CLI::ArgumentMismatch*>(&error) != nullptr) return error.what();
 
   const std::vector<std::string> unparsed_words = command_line.app.remaining(/*recurse=*/true);
-  if (up_to_first_option(unparsed_words) == "--password")
+  if (join_up_to_first_option(unparsed_words) == "--password")
     return "--password is not supported, because other users can read command lines; use "
            "--password-file or set MEMCACHEDLOCK_PASSWORD";
   if (command_line.app.get_subcommands().empty())
@@ -499,11 +502,12 @@ std::string explain_parse_error(const CommandLine& command_line, const CLI::Pars
     return explain_extra_arguments(command_line, unparsed_words);
 
   std::string text = error.what();
-  const bool is_missing = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
-  if (is_missing && text.starts_with("--key")) return std::string("KEY is required") + dash_advice;
-  if (is_missing && text.starts_with("--to"))
+  const bool is_missing_required = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
+  if (is_missing_required && text.starts_with("--key"))
+    return std::string("KEY is required") + key_with_dash_advice;
+  if (is_missing_required && text.starts_with("--to"))
     return "servers move requires the new server list: --to LIST";
-  if (is_missing && command_line.app.got_subcommand("servers"))
+  if (is_missing_required && command_line.app.got_subcommand("servers"))
     return "servers requires a subcommand: show or move";
   return text;
 }
@@ -512,12 +516,12 @@ int parse_and_run(const std::vector<std::string>& arguments) {
   CommandLine command_line;
   try {
     command_line.parse(arguments);
-  } catch (const CLI::Success& early_exit) {  // --help, --version
-    const int result = command_line.app.exit(early_exit);
+  } catch (const CLI::Success& help_or_version) {  // --help, --version
+    const int result = command_line.app.exit(help_or_version);
     if (!std::cout.flush()) throw OutputError("cannot write to standard output");
     return result;
   } catch (const CLI::ParseError& error) {
-    return report_failure(status::usage,
+    return report_failure(status::usage_error,
                           unescaped(explain_parse_error(command_line, error, arguments)) +
                               " (see memcachedlock --help)");
   }

@@ -21,9 +21,9 @@ std::string read_password(const std::string& file) {
   if (!std::getline(in, line)) {
     // The user may have passed the password itself by mistake, so the message quotes the argument
     // only if it is clearly a path.
-    const bool is_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
+    const bool is_clearly_a_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
     throw UsageError(fmt::format("cannot read the password from {}: {}",
-                                 is_path ? '"' + file + '"' : "--password-file", cause));
+                                 is_clearly_a_path ? '"' + file + '"' : "--password-file", cause));
   }
   if (line.find('\0') != std::string::npos)
     throw UsageError(

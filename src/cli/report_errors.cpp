@@ -25,25 +25,25 @@ int report_errors(const std::function<int()>& action) {
   try {
     return action();
   } catch (const OutputError& error) {
-    return report_failure(status::output, error.what());
+    return report_failure(status::output_error, error.what());
   } catch (const UsageError& error) {
-    return report_failure(status::usage, error.what());
+    return report_failure(status::usage_error, error.what());
   } catch (const InvalidKey& error) {
-    return report_failure(status::usage, error_message(error));
+    return report_failure(status::usage_error, error_message(error));
   } catch (const InvalidServers& error) {
-    return report_failure(status::usage, error_message(error));
+    return report_failure(status::usage_error, error_message(error));
   } catch (const InvalidOption& error) {
-    return report_failure(status::usage, error_message(error));
+    return report_failure(status::usage_error, error_message(error));
   } catch (const Unavailable& error) {
     return report_failure(status::unavailable, error_message(error));
   } catch (const ServersDiffer& error) {
-    return report_failure(status::mismatch, error_message(error));
+    return report_failure(status::clients_disagree, error_message(error));
   } catch (const SlotsDiffer& error) {
-    return report_failure(status::mismatch, error_message(error));
+    return report_failure(status::clients_disagree, error_message(error));
   } catch (const ServerError& error) {
     return report_failure(status::config_error, error_message(error));
   } catch (const std::exception& error) {
-    return report_failure(status::system, error_message(error));
+    return report_failure(status::os_error, error_message(error));
   }
 }
 

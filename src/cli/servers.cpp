@@ -42,15 +42,16 @@ std::string summarize_servers(const std::vector<ServerState>& states) {
                          : "none of the servers that responded has a server list";
   }
   if (lists.size() == 1) {
-    const auto arrow = lists[0].find(" > ");
-    if (arrow == std::string::npos) {
+    const auto separator_pos = lists[0].find(" > ");
+    if (separator_pos == std::string::npos) {
       return (all_responded ? "all clients use "
                             : "according to the servers that responded, all clients use ") +
              lists[0];
     }
     return fmt::format(
         "moving from {} to {}: memcachedlock servers move --to {} completes the change",
-        lists[0].substr(0, arrow), lists[0].substr(arrow + 3), lists[0].substr(arrow + 3));
+        lists[0].substr(0, separator_pos), lists[0].substr(separator_pos + 3),
+        lists[0].substr(separator_pos + 3));
   }
   std::string text =
       "the servers report different lists, which happens briefly during a server list change:";
@@ -91,8 +92,8 @@ class ProgressReporter {
                          progress.from.empty() ? "none" : progress.from));
         break;
       case MoveProgress::Step::wait: {
-        constexpr std::chrono::minutes long_wait{5};
-        if (progress.left > long_wait && std::exchange(may_suggest_wait_option_, false)) {
+        constexpr std::chrono::minutes long_wait_threshold{5};
+        if (progress.left > long_wait_threshold && std::exchange(may_suggest_wait_option_, false)) {
           warn(
               "servers move waits for the longest lease that was used, even if it expired long "
               "ago; to finish sooner, interrupt it and run it again with --wait set to the longest "
@@ -102,7 +103,7 @@ class ProgressReporter {
             fmt::format("step 2 of 3: waiting for leases under the old list to expire: {} left",
                         format_duration(std::chrono::ceil<std::chrono::seconds>(progress.left)));
         constexpr std::chrono::seconds report_interval{10};
-        if (is_terminal_) {
+        if (is_stderr_terminal_) {
           prompt(fmt::format("\r{:<79}", text));
           needs_final_newline_ = true;
         } else if (now >= next_report_at_) {
@@ -119,7 +120,7 @@ class ProgressReporter {
   }
 
  private:
-  const bool is_terminal_ = isatty(STDERR_FILENO) != 0;
+  const bool is_stderr_terminal_ = isatty(STDERR_FILENO) != 0;
   bool may_suggest_wait_option_;
   bool needs_final_newline_ = false;
   std::chrono::steady_clock::time_point next_report_at_{};
@@ -129,18 +130,18 @@ class ProgressReporter {
 
 int show_servers(const CommonOptions& common) {
   const auto states = memcachedlock::show_servers(common.connect());
-  int result = status::success;
+  int exit_status = status::success;
   for (const ServerState& state : states) {
     if (!state.problem().empty()) {
       warn(error_message(state.problem()));
-      result = status::unavailable;
+      exit_status = status::unavailable;
     }
   }
   if (common.json) {
     nlohmann::json servers = nlohmann::json::array();
     for (const ServerState& state : states) servers.push_back(json_of(state));
     print(format_json(servers) + '\n');
-    return result;
+    return exit_status;
   }
   std::vector<std::vector<std::string>> rows{{"SERVER", "STATE", "LONGEST LEASE", "LIST"}};
   for (const ServerState& state : states) {
@@ -150,12 +151,12 @@ int show_servers(const CommonOptions& common) {
   }
   print(format_table(rows, common.color));
   print(summarize_servers(states) + '\n');
-  return result;
+  return exit_status;
 }
 
 int move_servers(const CommonOptions& common, const MoveServersOptions& options) {
   const MemcachedClient client = common.connect();
-  if (!options.yes) {
+  if (!options.skips_confirmation) {
     if (isatty(STDIN_FILENO) == 0) {
       throw UsageError(
           "servers move requires confirmation, but standard input is not a terminal; use --yes");
@@ -168,7 +169,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
     prompt(question + fmt::format("Switch all clients to {}? [y/N] ", options.to));
     if (!read_confirmation()) {
       warn("canceled; the server list was not changed");
-      return status::negative;
+      return status::negative_result;
     }
   }
   ProgressReporter report(options.move);

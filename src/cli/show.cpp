@@ -74,8 +74,8 @@ std::string format_participant(const Participant& participant) {
 
 std::string colorize(std::string text, Color color, bool use_color) {
   if (!use_color || color == Color::none) return text;
-  constexpr std::array codes{"0", "1", "31", "33", "32"};
-  return fmt::format("\x1b[{}m{}\x1b[0m", codes.at(static_cast<std::size_t>(color)), text);
+  constexpr std::array ansi_codes{"0", "1", "31", "33", "32"};
+  return fmt::format("\x1b[{}m{}\x1b[0m", ansi_codes.at(static_cast<std::size_t>(color)), text);
 }
 
 std::string format_duration(std::chrono::nanoseconds duration) {
@@ -138,7 +138,7 @@ std::string format_holder(const LockStatus& lock) {
   return text;
 }
 
-std::string format_table(const std::vector<std::vector<std::string>>& rows, bool color) {
+std::string format_table(const std::vector<std::vector<std::string>>& rows, bool use_color) {
   // A longer cell does not widen its column. It only shifts the rest of its own row.
   constexpr std::size_t max_column_width = 40;
   std::vector<std::size_t> widths;
@@ -155,15 +155,15 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
       line += fmt::format("{:<{}}  ", row[pos], widths[pos]);
     }
     line.erase(line.find_last_not_of(' ') + 1);
-    text += colorize(line, &row == rows.data() ? Color::bold : Color::none, color) + '\n';
+    text += colorize(line, &row == rows.data() ? Color::bold : Color::none, use_color) + '\n';
   }
   return text;
 }
 
-std::string format_details(const LockStatus& lock, bool color) {
+std::string format_details(const LockStatus& lock, bool use_color) {
   std::string text;
   const auto add_line = [&](std::string_view name, const std::string& value) {
-    text += colorize(fmt::format("{:<11}", name), Color::bold, color) + value + '\n';
+    text += colorize(fmt::format("{:<11}", name), Color::bold, use_color) + value + '\n';
   };
   add_line("key", printable(lock.key));
   add_line("server", lock.server);
@@ -178,11 +178,11 @@ std::string format_details(const LockStatus& lock, bool color) {
   add_line("held for", format_if_known(lock.held_for));
   if (lock.lease_left) {
     const bool is_expired = lock.lease_left == milliseconds(0);
-    const std::string remaining =
-        colorize(format_if_known(lock.lease_left), is_expired ? Color::red : Color::none, color);
-    const std::string total =
+    const std::string remaining = colorize(format_if_known(lock.lease_left),
+                                           is_expired ? Color::red : Color::none, use_color);
+    const std::string lease_length_text =
         lock.lease_left > lock.timeout ? "the reservation" : format_duration(lock.timeout);
-    add_line("lease", fmt::format("{} of {} left", remaining, total));
+    add_line("lease", fmt::format("{} of {} left", remaining, lease_length_text));
   } else {
     add_line("lease",
              fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
@@ -210,7 +210,7 @@ std::vector<std::string> lock_table_row(const LockStatus& lock) {
                                        : std::string(unknown_placeholder)};
 }
 
-void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
+void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
   const std::string title = "MOVES TO";
   if (lock.moves_to.empty()) return;
   if (rows.front().back() != title) rows.front().push_back(title);
@@ -218,45 +218,48 @@ void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStat
 }
 
 std::string format_waiters(const LockStatus& lock) {
-  constexpr std::size_t max_shown = 3;
+  constexpr std::size_t max_waiters_shown = 3;
   std::string text;
-  for (std::size_t pos = 0; pos < std::min(max_shown, lock.waiters.size()); ++pos) {
+  for (std::size_t pos = 0; pos < std::min(max_waiters_shown, lock.waiters.size()); ++pos) {
     text +=
         fmt::format("{}{}:{}", pos == 0 ? "" : " ", lock.waiters[pos].host, lock.waiters[pos].pid);
   }
-  if (lock.waiters.size() > max_shown) text += fmt::format(" +{}", lock.waiters.size() - max_shown);
+  if (lock.waiters.size() > max_waiters_shown)
+    text += fmt::format(" +{}", lock.waiters.size() - max_waiters_shown);
   return text.empty() ? std::string(unknown_placeholder) : text;
 }
 
 std::string format_restart_guard(const Diagnosis& diagnosis) {
   if (!diagnosis.problem().empty()) return {};
-  const milliseconds window = ClientOptions().restart_window;
-  const auto& age = diagnosis.guard_age;
-  std::string blocked_period;
+  const milliseconds restart_window = ClientOptions().restart_window;
+  const auto& guard_age = diagnosis.guard_age;
+  std::string blocked_period_text;
   if (!diagnosis.has_served_locks()) {
-    blocked_period = fmt::format(
+    blocked_period_text = fmt::format(
         "for {} after the next lock attempt, or for their lease duration if that is longer",
-        format_duration(window));
-  } else if (age && *age < window) {
-    blocked_period = fmt::format("for about {} more, or longer if their lease exceeds {}",
-                                 format_duration(window - *age), format_duration(window));
-  } else if (age && *age < diagnosis.longest_lease) {
-    blocked_period =
-        fmt::format("if their lease exceeds {} (for up to {} more)", format_duration(*age),
-                    format_duration(diagnosis.longest_lease - *age));
+        format_duration(restart_window));
+  } else if (guard_age && *guard_age < restart_window) {
+    blocked_period_text =
+        fmt::format("for about {} more, or longer if their lease exceeds {}",
+                    format_duration(restart_window - *guard_age), format_duration(restart_window));
+  } else if (guard_age && *guard_age < diagnosis.longest_lease) {
+    blocked_period_text =
+        fmt::format("if their lease exceeds {} (for up to {} more)", format_duration(*guard_age),
+                    format_duration(diagnosis.longest_lease - *guard_age));
   } else {
     return {};
   }
-  // The diagnosis lacks the exact time of a flush. `age` counts from the first use of the server
-  // after the flush, so the flush happened at least that long ago.
-  const std::string flush_time = age && age->count() > 0
-                                     ? fmt::format("at least {} ago", format_duration(*age))
-                                     : "since then";
+  // The diagnosis lacks the exact time of a flush. `guard_age` counts from the first use of the
+  // server after the flush, so the flush happened at least that long ago.
+  const std::string flush_time_text =
+      guard_age && guard_age->count() > 0
+          ? fmt::format("at least {} ago", format_duration(*guard_age))
+          : "since then";
   return fmt::format(
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
       "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
-      format_duration(diagnosis.uptime), diagnosis.flushes > 0 ? " and flushed " + flush_time : "",
-      blocked_period);
+      format_duration(diagnosis.uptime),
+      diagnosis.flushes > 0 ? " and flushed " + flush_time_text : "", blocked_period_text);
 }
 
 std::string format_json(const nlohmann::json& json, JsonLayout layout) {

@@ -41,15 +41,15 @@ std::string format_mode(const LockStatus& lock);
 
 /// Formats a table. Columns are as wide as their widest cell, up to 40 bytes. The first row is the
 /// heading.
-std::string format_table(const std::vector<std::vector<std::string>>& rows, bool color);
+std::string format_table(const std::vector<std::vector<std::string>>& rows, bool use_color);
 
-std::string format_details(const LockStatus& lock, bool color);
+std::string format_details(const LockStatus& lock, bool use_color);
 std::vector<std::string> lock_table_header();
 std::vector<std::string> lock_table_row(const LockStatus& lock);
 /// During a server list change, appends the server to which the lock is moving to the last row, and
 /// adds the column heading if it is missing. Call this after all other cells of the row have been
 /// added.
-void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
+void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
 /// Returns "host:pid" for the first few waiters in the queue, followed by the number of remaining
 /// ones.
 std::string format_waiters(const LockStatus& lock);

@@ -20,14 +20,15 @@ namespace {
 // The signals that are never blocked. SIGABRT is deliberately left out of this list, because
 // systemd's watchdog sends it and it must be forwarded. abort() works even while SIGABRT is
 // blocked.
-constexpr std::array never_blocked{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
-                                   SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
+constexpr std::array never_blocked_signals{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
+                                           SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 
 /// Returns whether `signal` should be blocked and read from the signalfd. This excludes signals 32
 /// and 33, which the C library reserves and for which sigaction() fails.
 bool should_catch(int signal) {
   struct sigaction action {};
-  if (std::find(never_blocked.begin(), never_blocked.end(), signal) != never_blocked.end())
+  if (std::find(never_blocked_signals.begin(), never_blocked_signals.end(), signal) !=
+      never_blocked_signals.end())
     return false;
   if (sigaction(signal, nullptr, &action) != 0) return false;
   // Leave an ignored signal alone (nohup(1) ignores SIGHUP, for example), so that it stays ignored
@@ -35,7 +36,7 @@ bool should_catch(int signal) {
   return action.sa_handler != SIG_IGN;
 }
 
-sigset_t saved_mask;
+sigset_t saved_signal_mask;
 void (*saved_sigpipe_handler)(int) = SIG_DFL;
 
 sigset_t make_signal_set(std::initializer_list<int> signals) {
@@ -52,7 +53,7 @@ int catch_signals() {
   for (int signal = 1; signal <= SIGRTMAX; ++signal) {
     if (should_catch(signal)) sigaddset(&set, signal);
   }
-  sigprocmask(SIG_BLOCK, &set, &saved_mask);
+  sigprocmask(SIG_BLOCK, &set, &saved_signal_mask);
   const int signal_fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
   if (signal_fd < 0) throw std::system_error(errno, std::generic_category(), "signalfd");
   return signal_fd;
@@ -74,7 +75,7 @@ bool is_fatal_signal(int signal) {
 
 void restore_signals() {
   std::signal(SIGPIPE, saved_sigpipe_handler);
-  sigprocmask(SIG_SETMASK, &saved_mask, nullptr);
+  sigprocmask(SIG_SETMASK, &saved_signal_mask, nullptr);
 }
 
 void block_all_signals() {
@@ -108,8 +109,8 @@ bool suspend_self() noexcept {
 }
 
 void exit_by_signal(int signal) {
-  const rlimit no_core{0, 0};
-  setrlimit(RLIMIT_CORE, &no_core);
+  const rlimit no_core_dump{0, 0};
+  setrlimit(RLIMIT_CORE, &no_core_dump);
   std::signal(signal, SIG_DFL);
   kill(getpid(), signal);
   const sigset_t signal_set = make_signal_set({signal});
@@ -117,14 +118,14 @@ void exit_by_signal(int signal) {
   std::_Exit(128 + signal);
 }
 
-void allow_quick_exit(int signal_fd, int exit_status, int final_signal) try {
+void make_exit_interruptible(int signal_fd, int exit_status, int signal_to_reraise) try {
   std::thread([=] {
-    pollfd readable{signal_fd, POLLIN, 0};
+    pollfd poll_fd{signal_fd, POLLIN, 0};
     for (int number = 0; number == 0 || !is_fatal_signal(number);) {
-      poll(&readable, 1, -1);
+      poll(&poll_fd, 1, -1);
       number = read_signal(signal_fd).number;
     }
-    if (final_signal != 0) exit_by_signal(final_signal);
+    if (signal_to_reraise != 0) exit_by_signal(signal_to_reraise);
     std::_Exit(exit_status);
   }).detach();
 } catch (const std::system_error&) {

@@ -41,7 +41,7 @@ bool suspend_self() noexcept;
 [[noreturn]] void exit_by_signal(int signal);
 /// Lets the user interrupt slow atexit handlers, by starting a thread that exits the process
 /// immediately if a fatal signal arrives on `signal_fd`. The parent still sees the intended result:
-/// termination by `final_signal`, or `exit_status` if `final_signal` is 0.
-void allow_quick_exit(int signal_fd, int exit_status, int final_signal = 0);
+/// termination by `signal_to_reraise`, or `exit_status` if `signal_to_reraise` is 0.
+void make_exit_interruptible(int signal_fd, int exit_status, int signal_to_reraise = 0);
 
 }  // namespace memcachedlock::cli

@@ -60,14 +60,14 @@ void warn(std::string_view line) noexcept {
     // Drop the message if stderr stays full, because a stalled reader must not delay the
     // termination of the command.
     constexpr int timeout_ms = 100;
-    for (std::string_view unwritten = text; !unwritten.empty();) {
-      pollfd ready{STDERR_FILENO, POLLOUT, 0};
-      if (poll(&ready, 1, timeout_ms) <= 0) return;
+    for (std::string_view remaining_text = text; !remaining_text.empty();) {
+      pollfd poll_fd{STDERR_FILENO, POLLOUT, 0};
+      if (poll(&poll_fd, 1, timeout_ms) <= 0) return;
       // A pipe that polls as writable accepts PIPE_BUF bytes without blocking.
-      const ssize_t written =
-          write(STDERR_FILENO, unwritten.data(), std::min<std::size_t>(unwritten.size(), PIPE_BUF));
+      const ssize_t written = write(STDERR_FILENO, remaining_text.data(),
+                                    std::min<std::size_t>(remaining_text.size(), PIPE_BUF));
       if (written <= 0) return;
-      unwritten.remove_prefix(static_cast<std::size_t>(written));
+      remaining_text.remove_prefix(static_cast<std::size_t>(written));
     }
   } catch (...) {
     // Formatting ran out of memory, so the message is dropped.

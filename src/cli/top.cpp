@@ -59,35 +59,35 @@ class Screen {
   /// Shows as much of the text as fits on the screen.
   void show(const std::string& text) {
     if (!is_foreground()) return;
-    if (!saved_settings_) enter_full_screen();
+    if (!saved_terminal_settings_) enter_full_screen();
     winsize size{};
-    const bool has_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
-    const std::size_t rows = has_size ? size.ws_row : 24;
-    const std::size_t columns = has_size && size.ws_col > 0 ? size.ws_col : 80;
-    std::string screen = "\x1b[H";
+    const bool has_window_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
+    const std::size_t rows = has_window_size ? size.ws_row : 24;
+    const std::size_t columns = has_window_size && size.ws_col > 0 ? size.ws_col : 80;
+    std::string frame = "\x1b[H";
     std::size_t row = 0;
     for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {
       const auto end = text.find('\n', start);
-      screen += truncate_line(text.substr(start, end - start), columns) + "\x1b[K\n";
+      frame += truncate_line(text.substr(start, end - start), columns) + "\x1b[K\n";
       start = end + 1;
     }
-    print_and_flush(screen + "\x1b[J");
+    print_and_flush(frame + "\x1b[J");
   }
 
  private:
   void enter_full_screen() {
     termios settings{};
     tcgetattr(STDIN_FILENO, &settings);
-    saved_settings_ = settings;
+    saved_terminal_settings_ = settings;
     settings.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
     tcsetattr(STDIN_FILENO, TCSANOW, &settings);
     print_and_flush("\x1b[?1049h\x1b[?25l");
   }
 
   void leave_full_screen() noexcept {
-    if (!saved_settings_ || !is_foreground()) return;
-    tcsetattr(STDIN_FILENO, TCSANOW, &*saved_settings_);
-    saved_settings_.reset();
+    if (!saved_terminal_settings_ || !is_foreground()) return;
+    tcsetattr(STDIN_FILENO, TCSANOW, &*saved_terminal_settings_);
+    saved_terminal_settings_.reset();
     try {
       print_and_flush("\x1b[?25h\x1b[?1049l");
     } catch (const OutputError&) {
@@ -107,8 +107,8 @@ class Screen {
         result += line.substr(pos, end - pos + 1);
         pos = end;
       } else {
-        const bool starts_character = (static_cast<unsigned char>(line[pos]) & 0xc0U) != 0x80;
-        if (starts_character) ++width;
+        const bool starts_utf8_character = (static_cast<unsigned char>(line[pos]) & 0xc0U) != 0x80;
+        if (starts_utf8_character) ++width;
         if (width <= columns) result += line[pos];
       }
     }
@@ -116,7 +116,7 @@ class Screen {
   }
 
   // The terminal settings to restore. Empty while the full-screen view is not shown.
-  std::optional<termios> saved_settings_;
+  std::optional<termios> saved_terminal_settings_;
 };
 
 // The timeout for listing the locks of one server. It is short because key presses and signals are
@@ -169,17 +169,17 @@ class LockMonitor {
 
   /// Returns the exit status, which is `unavailable` if the last query failed on every server.
   [[nodiscard]] int status() const {
-    const bool all_down = std::ranges::all_of(
+    const bool are_all_servers_down = std::ranges::all_of(
         samples_, [](const auto& sample) { return !sample.second.error.empty(); });
-    return all_down ? status::unavailable : status::success;
+    return are_all_servers_down ? status::unavailable : status::success;
   }
 
-  [[nodiscard]] std::string text(bool color) const {
+  [[nodiscard]] std::string text(bool use_color) const {
     std::string result;
     for (const auto& [name, sample] : samples_) {
-      result += colorize(name, Color::bold, color);
+      result += colorize(name, Color::bold, use_color);
       if (!sample.error.empty()) {
-        result += "  " + colorize(sample.error, Color::red, color) + '\n';
+        result += "  " + colorize(sample.error, Color::red, use_color) + '\n';
         continue;
       }
       const auto contended_count = std::ranges::count_if(
@@ -201,13 +201,13 @@ class LockMonitor {
       const auto rate = acquisition_rate(*lock);
       rows.back().push_back(rate ? fmt::format("~{:.1f}/s", *rate) : "-");
       const auto latency = handover_latency(*lock);
-      rows.back().push_back(latency ? fmt::format("{}{}", latency->is_upper_bound ? "<" : "",
+      rows.back().push_back(latency ? fmt::format("{}{}", latency->is_below_resolution ? "<" : "",
                                                   format_duration(latency->time))
                                     : "-");
       rows.back().push_back(format_waiters(*lock));
-      add_move_column(rows, *lock);
+      add_moves_to_column(rows, *lock);
     }
-    return result + '\n' + format_table(rows, color);
+    return result + '\n' + format_table(rows, use_color);
   }
 
   [[nodiscard]] nlohmann::json json() const {
@@ -224,9 +224,9 @@ class LockMonitor {
       const auto rate = acquisition_rate(*lock);
       result["locks"].back()["taken_per_s"] = rate ? nlohmann::json(*rate) : nullptr;
       const auto latency = handover_latency(*lock);
-      const bool is_known = latency && !latency->is_upper_bound;
+      const bool is_latency_known = latency && !latency->is_below_resolution;
       result["locks"].back()["hand_over_us"] =
-          is_known ? nlohmann::json(latency->time.count()) : nullptr;
+          is_latency_known ? nlohmann::json(latency->time.count()) : nullptr;
     }
     return result;
   }
@@ -254,19 +254,20 @@ class LockMonitor {
 
   void record_history(const ServerSample& sample, Clock::time_point now) {
     for (const LockStatus& lock : sample.locks) {
-      auto [found, is_new_lock] = histories_.try_emplace(lock.item);
-      LockHistory& history = found->second;
+      auto [history_it, is_new_lock] = histories_.try_emplace(lock.item);
+      LockHistory& history = history_it->second;
       if (is_new_lock) history.first_seen_update_index = update_count_;
-      ++history.updates_seen_held;
+      ++history.updates_while_held;
       // Release counts are comparable only while the lock has waiters. Without waiters, the record
       // may have been deleted between two updates, which resets its release count.
-      const bool is_continuous = history.last_update == update_count_ - 1 && history.has_waiters &&
-                                 !lock.waiters.empty() && lock.releases >= history.releases;
-      if (!is_continuous) {
+      const bool can_continue_measurement = history.last_seen_update_index == update_count_ - 1 &&
+                                            history.has_waiters && !lock.waiters.empty() &&
+                                            lock.releases >= history.releases;
+      if (!can_continue_measurement) {
         history.measurement_start = now;
-        history.baseline_releases = lock.releases;
+        history.release_count_at_start = lock.releases;
       }
-      history.last_update = update_count_;
+      history.last_seen_update_index = update_count_;
       history.has_waiters = !lock.waiters.empty();
       history.was_contended = history.was_contended || history.has_waiters;
       history.releases = lock.releases;
@@ -277,7 +278,7 @@ class LockMonitor {
   /// first saw it.
   [[nodiscard]] double utilization(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    return static_cast<double>(history.updates_seen_held) /
+    return static_cast<double>(history.updates_while_held) /
            static_cast<double>(update_count_ - history.first_seen_update_index);
   }
 
@@ -285,7 +286,7 @@ class LockMonitor {
   /// rate from the typical hold time and the fraction of time that the lock is held.
   [[nodiscard]] std::optional<double> acquisition_rate(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    if (history.releases_since_baseline() > 0) return 1 / release_interval(history).count();
+    if (history.measured_release_count() > 0) return 1 / release_interval(history).count();
     // The estimate is unreliable under contention, because each handover takes an unknown time.
     if (lock.usual_hold.count() == 0 || history.was_contended) return std::nullopt;
     return utilization(lock) / std::chrono::duration<double>(lock.usual_hold).count();
@@ -293,23 +294,24 @@ class LockMonitor {
 
   /// The handover latency, which is how long a contended lock stays free between two holders. It is
   /// computed as the mean interval between releases minus the typical hold time, because timestamps
-  /// from different hosts are subject to clock skew. If `is_upper_bound` is true, `time` is only an
-  /// upper bound.
+  /// from different hosts are subject to clock skew. If `is_below_resolution` is true, `time` is
+  /// only an upper bound.
   struct HandoverLatency {
     std::chrono::microseconds time;
-    bool is_upper_bound;
+    bool is_below_resolution;
   };
   [[nodiscard]] std::optional<HandoverLatency> handover_latency(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    if (history.releases_since_baseline() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
+    if (history.measured_release_count() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
     const auto mean_release_interval =
         std::chrono::duration_cast<std::chrono::microseconds>(release_interval(history));
     const auto time = mean_release_interval - lock.usual_hold;
     // The release count may be off by one, depending on whether an update sampled it just before or
     // just after a release. That limits the precision of the mean.
-    const auto uncertainty = mean_release_interval / history.releases_since_baseline();
-    if (time < uncertainty) return HandoverLatency{.time = 2 * uncertainty, .is_upper_bound = true};
-    return HandoverLatency{.time = time, .is_upper_bound = false};
+    const auto uncertainty = mean_release_interval / history.measured_release_count();
+    if (time < uncertainty)
+      return HandoverLatency{.time = 2 * uncertainty, .is_below_resolution = true};
+    return HandoverLatency{.time = time, .is_below_resolution = false};
   }
 
   /// Returns all locks, those with the longest queue first.
@@ -327,23 +329,23 @@ class LockMonitor {
   /// The history of one lock across updates.
   struct LockHistory {
     int first_seen_update_index = 0;
-    int updates_seen_held = 0;
-    int last_update = 0;
+    int updates_while_held = 0;
+    int last_seen_update_index = 0;
     bool has_waiters = false;
     bool was_contended = false;
     std::uint64_t releases = 0;
     /// The time and the release count at the start of the current measurement. The lock has had
     /// waiters at every update since then.
     Clock::time_point measurement_start;
-    std::uint64_t baseline_releases = 0;
-    [[nodiscard]] std::int64_t releases_since_baseline() const {
-      return static_cast<std::int64_t>(releases - baseline_releases);
+    std::uint64_t release_count_at_start = 0;
+    [[nodiscard]] std::int64_t measured_release_count() const {
+      return static_cast<std::int64_t>(releases - release_count_at_start);
     }
   };
   /// Returns the mean time from one release to the next.
   [[nodiscard]] std::chrono::duration<double> release_interval(const LockHistory& history) const {
     return (updated_at_ - history.measurement_start) /
-           static_cast<double>(history.releases_since_baseline());
+           static_cast<double>(history.measured_release_count());
   }
   const MemcachedClient client_;
   const Scope scope_;
@@ -396,16 +398,16 @@ int top(const CommonOptions& common, const TopOptions& options) {
                       '\n');
     }
     if (update_count == options.count) return monitor.status();
-    const auto stop_signal = wait_for_next_update(signal_fd, options.interval,
-                                                  is_full_screen && Screen::is_foreground());
-    if (stop_signal == SIGTSTP) {
+    const auto interrupting_signal = wait_for_next_update(
+        signal_fd, options.interval, is_full_screen && Screen::is_foreground());
+    if (interrupting_signal == SIGTSTP) {
       if (screen) {
         screen->suspend();
       } else {
         suspend_self();
       }
-    } else if (stop_signal) {
-      return *stop_signal == 0 ? status::success : 128 + *stop_signal;
+    } else if (interrupting_signal) {
+      return *interrupting_signal == 0 ? status::success : 128 + *interrupting_signal;
     }
   }
 }

@@ -15,8 +15,8 @@ namespace memcachedlock::detail {
 /// Add the deleted overload to a function only if it already has overloads. Otherwise, applications
 /// that pass the function by name as a callable would stop compiling.
 struct TwoLiterals {
-  template <std::size_t first, std::size_t second>
-  TwoLiterals(const char (&)[first], const char (&)[second]);  // NOLINT: implicit, from arrays
+  template <std::size_t size1, std::size_t size2>
+  TwoLiterals(const char (&)[size1], const char (&)[size2]);  // NOLINT: implicit, from arrays
 };
 
 }  // namespace memcachedlock::detail

@@ -40,9 +40,9 @@ constexpr char guard_may_exit_message = 'x';
 }
 
 bool has_terminal() {
-  const int terminal = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
-  if (terminal < 0) return false;
-  close(terminal);
+  const int tty_fd = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
+  if (tty_fd < 0) return false;
+  close(tty_fd);
   return true;
 }
 
@@ -80,11 +80,12 @@ std::vector<Process> without_lock_helpers(std::vector<Process> processes) {
 
 /// Kills the processes that `find_processes` returns, and those that they start meanwhile.
 void kill_all(const std::function<std::vector<Process>()>& find_processes) {
-  std::set<pid_t> killed;
-  for (bool killed_any = true; killed_any;) {
-    killed_any = false;
+  std::set<pid_t> killed_pids;
+  for (bool has_killed_new_process = true; has_killed_new_process;) {
+    has_killed_new_process = false;
     for (const Process& process : find_processes()) {
-      if (killed.insert(process.id).second && kill(process.id, SIGKILL) == 0) killed_any = true;
+      if (killed_pids.insert(process.id).second && kill(process.id, SIGKILL) == 0)
+        has_killed_new_process = true;
     }
   }
 }
@@ -102,15 +103,15 @@ bool poll_until(const std::function<bool()>& is_finished) {
 
 /// Executes the command in the child process. Must not allocate memory, because another thread may
 /// have held the allocator's lock at the fork.
-[[noreturn]] void exec_child(char* const* arguments, bool has_own_group, const Pipe& start_pipe,
-                             int exec_error_fd) {
-  if (has_own_group) setpgid(0, 0);
+[[noreturn]] void exec_child(char* const* arguments, bool leads_process_group,
+                             const Pipe& may_start_pipe, int exec_error_fd) {
+  if (leads_process_group) setpgid(0, 0);
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   // Wait until the parent has started the guard process, which kills the command if the parent is
   // killed. The command must never run without that protection.
-  close(start_pipe.write);
+  close(may_start_pipe.write);
   char byte = 0;
-  if (read(start_pipe.read, &byte, 1) != 1) _exit(1);
+  if (read(may_start_pipe.read, &byte, 1) != 1) _exit(1);
   restore_signals();
   execvp(arguments[0], arguments);
   const int error = errno;
@@ -136,25 +137,25 @@ void Child::change_process_name() {
 
 Child::Child(std::vector<std::string> command, int signal_fd,
              const std::function<void()>& cleanup_after_kill)
-    : has_own_group_(!has_terminal()), had_earlier_children_(has_children()) {
+    : leads_process_group_(!has_terminal()), has_unrelated_children_(has_children()) {
   prctl(PR_SET_CHILD_SUBREAPER, 1);
   std::vector<char*> arguments;
   arguments.reserve(command.size() + 1);
   for (std::string& word : command) arguments.push_back(word.data());
   arguments.push_back(nullptr);
   const Pipe exec_error_pipe;
-  const Pipe start_pipe;
+  const Pipe may_start_pipe;
   const SystemdIds systemd_ids;
   pid_ = fork();
   if (pid_ < 0) throw_errno("fork");
   if (pid_ == 0) {
     systemd_ids.write_own_pid();
-    exec_child(arguments.data(), has_own_group_, start_pipe, exec_error_pipe.write);
+    exec_child(arguments.data(), leads_process_group_, may_start_pipe, exec_error_pipe.write);
   }
   close(exec_error_pipe.write);
-  close(start_pipe.read);
+  close(may_start_pipe.read);
   // The child also calls setpgid(), but the group must exist before this process signals it.
-  if (has_own_group_) setpgid(pid_, pid_);
+  if (leads_process_group_) setpgid(pid_, pid_);
   exec_error_pipe_ = exec_error_pipe.read;
   start_guard(cleanup_after_kill);
   // A child does not inherit pending signals, so forward them. The terminal may already have sent
@@ -164,8 +165,8 @@ Child::Child(std::vector<std::string> command, int signal_fd,
        pending_signal = read_signal(signal_fd).number) {
     if (pending_signal != SIGCHLD) kill(pid_, pending_signal);
   }
-  (void)!write(start_pipe.write, "x", 1);
-  close(start_pipe.write);
+  (void)!write(may_start_pipe.write, "x", 1);
+  close(may_start_pipe.write);
 }
 
 Child::~Child() {
@@ -177,7 +178,7 @@ Child::~Child() {
 }
 
 void Child::start_guard(const std::function<void()>& cleanup_after_kill) {
-  const Pipe parent_pipe;
+  const Pipe pipe_from_parent;
   // Read the name before forking, because own_holder_id() returns a different value in a child.
   const std::string holder_id = own_holder_id();
   guard_pid_ = fork();
@@ -185,25 +186,25 @@ void Child::start_guard(const std::function<void()>& cleanup_after_kill) {
   // kernel kills it when this process exits.
   if (guard_pid_ < 0) throw_errno("fork");
   if (guard_pid_ == 0) {
-    close(parent_pipe.write);
-    run_guard_process(parent_pipe.read, holder_id, cleanup_after_kill);
+    close(pipe_from_parent.write);
+    run_guard_process(pipe_from_parent.read, holder_id, cleanup_after_kill);
   }
-  close(parent_pipe.read);
-  guard_pipe_ = parent_pipe.write;
+  close(pipe_from_parent.read);
+  guard_pipe_ = pipe_from_parent.write;
 }
 
-void Child::run_guard_process(int parent_pipe, const std::string& holder_id,
+void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id,
                               const std::function<void()>& cleanup_after_kill) {
   block_all_signals();
   change_process_name();
-  const pid_t initial_group = has_own_group_ ? pid_ : getpgrp();
+  const pid_t initial_command_group = leads_process_group_ ? pid_ : getpgrp();
   setsid();
   // Detach from the standard streams, so that a reader of the command's output sees EOF without
   // waiting for the guard process to exit.
   const int null_fd = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (const int stream : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) dup2(null_fd, stream);
   // All signals are blocked, so read() cannot fail with EINTR.
-  for (char byte = 0; read(parent_pipe, &byte, 1) == 1;) {
+  for (char byte = 0; read(pipe_from_parent, &byte, 1) == 1;) {
     if (byte == guard_may_exit_message) _exit(0);
     has_exited_ = true;
   }
@@ -221,10 +222,10 @@ void Child::run_guard_process(int parent_pipe, const std::string& holder_id,
     // Wait for the killed processes to exit before releasing the lock. The wait has a timeout,
     // because with a terminal the command shares its process group with unrelated processes that
     // may keep running.
-    const auto is_finished = [&] {
-      return !has_living_members(initial_group) && find_processes().empty();
+    const auto have_all_processes_exited = [&] {
+      return !has_living_members(initial_command_group) && find_processes().empty();
     };
-    if (cleanup_after_kill && poll_until(is_finished)) cleanup_after_kill();
+    if (cleanup_after_kill && poll_until(have_all_processes_exited)) cleanup_after_kill();
   } catch (const std::exception&) {
     // If memcached is unavailable, the lock becomes free when its lease expires.
   }
@@ -239,7 +240,7 @@ void Child::record_exit() {
 }
 
 pid_t Child::group() const {
-  if (!has_exited_) return has_own_group_ || getpgid(pid_) == pid_ ? pid_ : 0;
+  if (!has_exited_) return leads_process_group_ || getpgid(pid_) == pid_ ? pid_ : 0;
   // The kernel reuses a PID only after the process group with that ID is empty. So if a process
   // with the command's PID exists now, it is unrelated and the command's group is gone.
   return getpgid(pid_) < 0 ? pid_ : 0;
@@ -253,17 +254,18 @@ std::vector<Process> Child::processes() const {
   const std::string holder_id = own_holder_id();
   return without_lock_helpers(process_trees([&](const Process& process) {
     if (process.parent != self || process.id == guard_pid_) return false;
-    if (excludes_daemons_ && process.session != getsid(0) && process.session != pid_) return false;
+    if (are_daemons_exempt_ && process.session != getsid(0) && process.session != pid_)
+      return false;
     // As a subreaper, this process becomes the parent of all orphans among its descendants. If it
     // already had children before it started the command, some orphans may be theirs, so a process
     // counts only if its PID, process group or environment links it to the command.
-    return !had_earlier_children_ || (process.id == pid_ && !has_exited_) ||
+    return !has_unrelated_children_ || (process.id == pid_ && !has_exited_) ||
            (command_group != 0 && process.group == command_group) ||
            was_started_under_holder(process.id, holder_id);
   }));
 }
 
-void Child::send_to_all(int signal, pid_t excluded_group) const {
+void Child::signal_all_processes(int signal, pid_t excluded_group) const {
   // Signal the command or its process group directly, so that this works even without /proc.
   const pid_t command_group = group();
   const std::vector<Process> command_processes = processes();
@@ -278,12 +280,12 @@ void Child::send_to_all(int signal, pid_t excluded_group) const {
 }
 
 void Child::forward(ReceivedSignal signal, KillMode mode) {
-  const bool starts_including_daemons = is_fatal_signal(signal.number) && excludes_daemons_;
-  if (starts_including_daemons) excludes_daemons_ = false;
+  const bool ends_daemon_exemption = is_fatal_signal(signal.number) && are_daemons_exempt_;
+  if (ends_daemon_exemption) are_daemons_exempt_ = false;
 
   const ForwardedSignal forwarded =
       has_exited_ ? forward_to_remaining_processes(signal) : forward_to_command(signal, mode);
-  if (is_stopped_for_terminal_ && !has_exited_) kill(kill_target(), SIGCONT);
+  if (is_waiting_for_terminal_ && !has_exited_) kill(kill_target(), SIGCONT);
 
   if (is_fatal_signal(signal.number)) last_fatal_signal_ = forwarded;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_termination_request_ = true;
@@ -291,7 +293,7 @@ void Child::forward(ReceivedSignal signal, KillMode mode) {
   if (signal.number == SIGQUIT && mode == KillMode::mixed) has_termination_request_ = true;
   // Daemons that the command started have not been signaled until now. They may ignore the SIGINT
   // of Ctrl-C, in which case terminate_remaining() sends them SIGTERM.
-  if (starts_including_daemons) (void)terminate_remaining();
+  if (ends_daemon_exemption) (void)terminate_remaining();
 }
 
 Child::ForwardedSignal Child::forward_to_command(ReceivedSignal signal, KillMode mode) const {
@@ -304,28 +306,29 @@ Child::ForwardedSignal Child::forward_to_command(ReceivedSignal signal, KillMode
 
   // The command may have left this process's group, as timeout(1) does. A signal from the terminal
   // is then meant for the whole group that the command leads.
-  if (signal.is_from_terminal || (has_own_group_ && should_signal_whole_group(signal.number, mode)))
+  if (signal.is_from_terminal ||
+      (leads_process_group_ && should_signal_whole_group(signal.number, mode)))
     forwarded.group = group();
   kill(forwarded.group != 0 ? -forwarded.group : pid_, signal.number);
   return forwarded;
 }
 
 Child::ForwardedSignal Child::forward_to_remaining_processes(ReceivedSignal signal) const {
-  send_to_all(signal.number, signal.is_from_terminal ? getpgrp() : 0);
+  signal_all_processes(signal.number, signal.is_from_terminal ? getpgrp() : 0);
   if (signal.number == SIGTSTP) {
     suspend_self();
-    send_to_all(SIGCONT);
+    signal_all_processes(SIGCONT);
   }
   return {.signal = signal.number, .was_sent_to_all = true};
 }
 
 void Child::send(int signal) {
-  excludes_daemons_ = false;
-  send_to_all(signal);
+  are_daemons_exempt_ = false;
+  signal_all_processes(signal);
   if (signal == SIGKILL) {
     kill_all([this] { return processes(); });
   } else {
-    send_to_all(SIGCONT);
+    signal_all_processes(SIGCONT);
   }
 }
 
@@ -333,25 +336,26 @@ bool Child::terminate_remaining() {
   // A command may catch a signal and then exit, which also counts as termination by that signal.
   // However, signals such as SIGHUP often mean "reload", so a successful exit after one of those is
   // a normal exit.
-  const bool exited_on_request =
+  const bool was_asked_to_exit =
       has_termination_request_ || (last_fatal_signal_.signal != 0 && wait_status_ != 0);
-  if (!exited_on_request && !WIFSIGNALED(wait_status_)) return false;
-  excludes_daemons_ = !exited_on_request;
+  if (!was_asked_to_exit && !WIFSIGNALED(wait_status_)) return false;
+  are_daemons_exempt_ = !was_asked_to_exit;
   const bool has_crashed =
       WIFSIGNALED(wait_status_) && WTERMSIG(wait_status_) != last_fatal_signal_.signal;
   const pid_t excluded_group =
       has_crashed && !has_termination_request_ ? 0 : last_fatal_signal_.group;
-  if (!last_fatal_signal_.was_sent_to_all) send_to_all(SIGTERM, excluded_group);
+  if (!last_fatal_signal_.was_sent_to_all) signal_all_processes(SIGTERM, excluded_group);
   // A shell starts background jobs with SIGINT and SIGQUIT ignored. Send SIGTERM to such processes,
   // because otherwise no key press could interrupt the wait for them.
   if (last_fatal_signal_.signal == SIGINT || last_fatal_signal_.signal == SIGQUIT) {
     for (const Process& process : processes()) {
-      const bool was_skipped_for_sigterm = last_fatal_signal_.was_sent_to_all ||
-                                           (excluded_group != 0 && process.group == excluded_group);
-      if (was_skipped_for_sigterm && process.ignores_sigint) kill(process.id, SIGTERM);
+      const bool has_not_received_sigterm =
+          last_fatal_signal_.was_sent_to_all ||
+          (excluded_group != 0 && process.group == excluded_group);
+      if (has_not_received_sigterm && process.ignores_sigint) kill(process.id, SIGTERM);
     }
   }
-  send_to_all(SIGCONT);
+  signal_all_processes(SIGCONT);
   return true;
 }
 
@@ -377,8 +381,8 @@ void Child::reap_other_children() {
 bool Child::has_exited() {
   reap_other_children();
   while (!has_exited_) {
-    const pid_t changed_pid = waitpid(pid_, &wait_status_, WNOHANG | WUNTRACED);
-    if (changed_pid != pid_) return false;
+    const pid_t waited_pid = waitpid(pid_, &wait_status_, WNOHANG | WUNTRACED);
+    if (waited_pid != pid_) return false;
     if (!WIFSTOPPED(wait_status_)) {
       record_exit();
       break;
@@ -389,8 +393,8 @@ bool Child::has_exited() {
       // A command that stopped on SIGTTIN or SIGTTOU needs the terminal. If this process could not
       // suspend itself, no shell has moved the job to the foreground, so the command would stop
       // again immediately if it were continued.
-      is_stopped_for_terminal_ = !was_continued && stop_signal != SIGTSTP;
-      if (!is_stopped_for_terminal_) kill(kill_target(), SIGCONT);
+      is_waiting_for_terminal_ = !was_continued && stop_signal != SIGTSTP;
+      if (!is_waiting_for_terminal_) kill(kill_target(), SIGCONT);
     }
   }
   return true;

@@ -89,18 +89,18 @@ class Child {
   [[nodiscard]] std::vector<Process> processes() const;
   /// Sends a signal once to each process of the command, except the members of the process group
   /// `excluded_group`.
-  void send_to_all(int signal, pid_t excluded_group = 0) const;
+  void signal_all_processes(int signal, pid_t excluded_group = 0) const;
   void start_guard(const std::function<void()>& cleanup_after_kill);
-  [[noreturn]] void run_guard_process(int parent_pipe, const std::string& holder_id,
+  [[noreturn]] void run_guard_process(int pipe_from_parent, const std::string& holder_id,
                                       const std::function<void()>& cleanup_after_kill);
   void reap_other_children();
   void record_exit();
 
   pid_t pid_ = -1;
-  bool has_own_group_ = false;
+  bool leads_process_group_ = false;
   bool has_exited_ = false;
   // The command is stopped waiting for the terminal, and this process could not suspend itself.
-  bool is_stopped_for_terminal_ = false;
+  bool is_waiting_for_terminal_ = false;
   int exec_error_pipe_ = -1;  // read end of the pipe that reports the errno of exec()
   int exec_error_ = 0;
   int wait_status_ = 0;
@@ -108,13 +108,13 @@ class Child {
   int guard_pipe_ = -1;
   // This process already had children before it started the command, for example from a shell's
   // process substitution such as >(tee).
-  bool had_earlier_children_ = false;
+  bool has_unrelated_children_ = false;
   ForwardedSignal last_fatal_signal_;
   // This process has received a termination request, such as SIGTERM.
   bool has_termination_request_ = false;
   // While this is set, daemons that the command started (orphans in their own sessions) are neither
   // signaled nor waited for.
-  bool excludes_daemons_ = false;
+  bool are_daemons_exempt_ = false;
 };
 
 }  // namespace memcachedlock::cli

@@ -13,7 +13,7 @@ namespace memcachedlock::cli {
 
 namespace {
 
-constexpr const char* holders_variable = "MEMCACHEDLOCK_HOLDERS";
+constexpr const char* holders_env_var = "MEMCACHEDLOCK_HOLDERS";
 
 std::string env_var_or_empty(const char* name) {
   const char* const value = std::getenv(name);
@@ -40,35 +40,36 @@ void export_lock_to_environment(const std::string& tokens, const std::string& ho
   } else {
     unsetenv("MEMCACHEDLOCK_TOKENS");  // an enclosing run may have set it
   }
-  const std::string enclosing_holder_ids = env_var_or_empty(holders_variable);
-  setenv(holders_variable,
+  const std::string enclosing_holder_ids = env_var_or_empty(holders_env_var);
+  setenv(holders_env_var,
          fmt::format("{}{}{}", enclosing_holder_ids, enclosing_holder_ids.empty() ? "" : " ",
                      holder_id)
              .c_str(),
          1);
 }
 
-bool is_nested() { return !env_var_or_empty(holders_variable).empty(); }
+bool is_nested() { return !env_var_or_empty(holders_env_var).empty(); }
 
 bool was_started_under_holder(pid_t process, const std::string& holder_id) {
-  return read_environment_variable(process, holders_variable).find(holder_id) != std::string::npos;
+  return read_environment_variable(process, holders_env_var).find(holder_id) != std::string::npos;
 }
 
-pid_t find_blocking_outer_run(const LockStatus& lock) {
-  std::istringstream enclosing_holder_ids(env_var_or_empty(holders_variable));
-  std::vector<std::string> names;
-  for (std::string name; enclosing_holder_ids >> name;) names.push_back(name);
+pid_t find_blocking_enclosing_run(const LockStatus& lock) {
+  std::istringstream enclosing_holder_ids(env_var_or_empty(holders_env_var));
+  std::vector<std::string> holder_ids;
+  for (std::string id; enclosing_holder_ids >> id;) holder_ids.push_back(id);
   const auto is_enclosing_run = [&](const Participant& holder) {
-    return std::any_of(names.begin(), names.end(),
-                       [&](const std::string& name) { return holder.token.starts_with(name); });
+    return std::any_of(holder_ids.begin(), holder_ids.end(),
+                       [&](const std::string& id) { return holder.token.starts_with(id); });
   };
-  const auto found = std::find_if(lock.holders.begin(), lock.holders.end(), is_enclosing_run);
-  if (found == lock.holders.end()) return 0;
+  const auto enclosing_holder =
+      std::find_if(lock.holders.begin(), lock.holders.end(), is_enclosing_run);
+  if (enclosing_holder == lock.holders.end()) return 0;
   // In a semaphore, a holder that is not an enclosing run can release its slot, so waiting does not
   // deadlock.
   const bool unrelated_holder_may_release =
       lock.slots > 1 && !std::ranges::all_of(lock.holders, is_enclosing_run);
-  return unrelated_holder_may_release ? 0 : found->pid;
+  return unrelated_holder_may_release ? 0 : enclosing_holder->pid;
 }
 
 }  // namespace memcachedlock::cli

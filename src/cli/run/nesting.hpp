@@ -28,7 +28,7 @@ bool is_nested();
 /// Returns the PID of an enclosing `run` that holds `lock`. That run waits for this process to
 /// exit, so waiting for the lock would deadlock. Returns 0 if there is no such run, or if the lock
 /// is a semaphore and an unrelated holder could release a slot.
-pid_t find_blocking_outer_run(const LockStatus& lock);
+pid_t find_blocking_enclosing_run(const LockStatus& lock);
 
 /// Returns whether the environment of a process shows that it was started under the lock of
 /// `holder_id`, which is a own_holder_id().

@@ -24,15 +24,15 @@ bool proc_matches_pid_namespace() {
 }
 
 std::vector<Process> all_processes() {
-  std::vector<Process> all;
-  if (!proc_matches_pid_namespace()) return all;
+  std::vector<Process> processes;
+  if (!proc_matches_pid_namespace()) return processes;
   std::error_code error;
   for (std::filesystem::directory_iterator entry("/proc", error), end; entry != end;
        entry.increment(error)) {
     const auto id = static_cast<pid_t>(std::strtol(entry->path().filename().c_str(), nullptr, 10));
-    if (auto process = find_process(id)) all.push_back(*std::move(process));
+    if (auto process = find_process(id)) processes.push_back(*std::move(process));
   }
-  return all;
+  return processes;
 }
 
 void skip_fields(std::istream& fields, int count) {
@@ -53,32 +53,33 @@ std::optional<Process> find_process(pid_t id) {
   Process process{.id = id, .name = text.substr(name_begin, name_end - name_begin)};
   std::istringstream fields(text.substr(name_end + 1));
   char state = 0;
-  int threads = 0;
+  int thread_count = 0;
   fields >> state >> process.parent >> process.group >> process.session;
-  constexpr int fields_before_threads = 13;
-  skip_fields(fields, fields_before_threads);
-  fields >> threads;
+  constexpr int fields_before_thread_count = 13;
+  skip_fields(fields, fields_before_thread_count);
+  fields >> thread_count;
   constexpr int fields_before_ignored_signals = 12;
   skip_fields(fields, fields_before_ignored_signals);
-  unsigned long ignored_signals = 0;  // bit mask of the ignored signals
-  fields >> ignored_signals;
-  process.ignores_sigint = (ignored_signals & (1UL << (SIGINT - 1))) != 0;
+  unsigned long ignored_signal_mask = 0;  // bit mask of the ignored signals
+  fields >> ignored_signal_mask;
+  process.ignores_sigint = (ignored_signal_mask & (1UL << (SIGINT - 1))) != 0;
   process.is_stopped = state == 'T';
   // A process also shows as a zombie if its main thread has exited while other threads still run.
-  process.has_exited = (state == 'Z' || state == 'X') && threads <= 1;
+  process.has_exited = (state == 'Z' || state == 'X') && thread_count <= 1;
   return process;
 }
 
 std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root) {
-  std::vector<Process> all = all_processes();
-  auto found_end = std::partition(all.begin(), all.end(), is_root);
-  for (auto next = all.begin(); next != found_end; ++next) {
-    found_end = std::partition(found_end, all.end(),
-                               [&](const Process& other) { return other.parent == next->id; });
+  std::vector<Process> processes = all_processes();
+  auto selected_end = std::partition(processes.begin(), processes.end(), is_root);
+  for (auto parent_it = processes.begin(); parent_it != selected_end; ++parent_it) {
+    selected_end = std::partition(selected_end, processes.end(), [&](const Process& other) {
+      return other.parent == parent_it->id;
+    });
   }
-  all.erase(found_end, all.end());
-  std::erase_if(all, [](const Process& process) { return process.has_exited; });
-  return all;
+  processes.erase(selected_end, processes.end());
+  std::erase_if(processes, [](const Process& process) { return process.has_exited; });
+  return processes;
 }
 
 bool has_living_members(pid_t group) {

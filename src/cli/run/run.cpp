@@ -24,7 +24,7 @@ struct CommandResult {
   bool has_started = false;
   int exec_error = 0;  ///< errno of a failed exec()
   int status = 0;      ///< as waitpid() reports it
-  bool lost = false;
+  bool was_lock_lost = false;
 };
 
 /// The signal that terminated the command, or 0. This process raises it on itself only after the
@@ -32,13 +32,13 @@ struct CommandResult {
 /// reservation to memcached.
 int signal_to_reraise_at_exit = 0;
 
-void exit_by_final_signal() {
+void reraise_command_signal() {
   if (signal_to_reraise_at_exit != 0) exit_by_signal(signal_to_reraise_at_exit);
 }
 
 /// Returns whether the minimum lock time (--at-least) also applies if the command fails.
-bool keeps_key_on_failure(const RunOptions& options) {
-  return options.at_least.count() > 0 && options.even_if_failed;
+bool keeps_at_least_on_failure(const RunOptions& options) {
+  return options.at_least.count() > 0 && options.at_least_even_if_failed;
 }
 
 CommandResult run_under_lock(RunLock& lock, int signal_fd) {
@@ -47,12 +47,12 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
   if (!lock.lock_set.owns_lock()) {
     warn(lock.name() + " was lost before the command started");
     lock.lock_set.unlock();
-    return {.lost = true};
+    return {.was_lock_lost = true};
   }
   std::function<void()> release_after_kill;
-  if (!keeps_key_on_failure(options))
-    release_after_kill = [&lock, id_prefix = own_token_prefix()] {
-      lock.release_keys_of_killed_process(id_prefix);
+  if (!keeps_at_least_on_failure(options))
+    release_after_kill = [&lock, acquisition_id_prefix = own_token_prefix()] {
+      lock.release_keys_of_killed_process(acquisition_id_prefix);
     };
   std::optional<Child> child_process;
   try {
@@ -69,38 +69,40 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
                         [&] { return child.terminate_remaining(); },
                         [&] { return child.find_remaining_process(); }};
   CommandResult result{.has_started = true};
-  result.lost = supervise(command, lock, {.signal_fd = signal_fd});
+  result.was_lock_lost = supervise(command, lock, {.signal_fd = signal_fd});
   result.exec_error = child.exec_error();
   result.status = child.status();
   // Stop the guard process (which kills the command if this process is killed) now, because it
   // identifies the command by its PID, which the kernel may soon reuse for an unrelated process.
   child_process.reset();
-  const bool failed = result.status != 0 && !keeps_key_on_failure(options);
-  if (result.exec_error != 0 || failed) lock.waive_at_least();
-  result.lost = lock.release(result.lost);
+  const bool failure_waives_at_least = result.status != 0 && !keeps_at_least_on_failure(options);
+  if (result.exec_error != 0 || failure_waives_at_least) lock.waive_at_least();
+  result.was_lock_lost = lock.release(result.was_lock_lost);
   return result;
 }
 
 }  // namespace
 
 int run(const CommonOptions& common, const RunOptions& options) {
-  if (options.in_place) return run_in_place(common, options);
-  std::atexit(exit_by_final_signal);
+  if (options.no_fork) return run_in_place(common, options);
+  std::atexit(reraise_command_signal);
   const int signal_fd = catch_signals_for_command();
   RunLock lock(common, options);
   int signal = 0;
   const LockOutcome outcome = acquire(lock, {.signal_fd = signal_fd}, signal);
   if (outcome == LockOutcome::interrupted) exit_by_signal(signal);
-  if (outcome == LockOutcome::timed_out) return options.conflict_status;
+  if (outcome == LockOutcome::timed_out) return options.wait_timeout_exit_status;
 
   export_lock_to_environment(lock.tokens(), own_holder_id(), options.majority);
   const CommandResult result = run_under_lock(lock, signal_fd);
   if (result.exec_error != 0) return report_exec_failure(options, result.exec_error);
-  const bool is_lost = result.lost && (!result.has_started || options.on_lost != OnLost::ignore);
-  if (!is_lost && WIFSIGNALED(result.status)) signal_to_reraise_at_exit = WTERMSIG(result.status);
-  const int exit_status = is_lost ? status::lost : WEXITSTATUS(result.status);
-  if (lock.reserves_beyond_lease)
-    allow_quick_exit(signal_fd, exit_status, signal_to_reraise_at_exit);
+  const bool should_report_loss =
+      result.was_lock_lost && (!result.has_started || options.on_lost != OnLost::ignore);
+  if (!should_report_loss && WIFSIGNALED(result.status))
+    signal_to_reraise_at_exit = WTERMSIG(result.status);
+  const int exit_status = should_report_loss ? status::lock_lost : WEXITSTATUS(result.status);
+  if (lock.keeps_keys_beyond_lease)
+    make_exit_interruptible(signal_fd, exit_status, signal_to_reraise_at_exit);
   return exit_status;
 }
 

@@ -66,8 +66,8 @@ std::string receive_message(int socket_fd) {
   return text;
 }
 
-constexpr std::string_view held_prefix = "held ";
-constexpr std::string_view exit_prefix = "exit ";
+constexpr std::string_view held_message_prefix = "held ";
+constexpr std::string_view exit_message_prefix = "exit ";
 
 bool is_stopped(pid_t command_pid) {
   return find_process(command_pid).value_or(Process{}).is_stopped;
@@ -94,8 +94,9 @@ int hold_lock_for(pid_t command_pid, const EventSources& sources, int channel,
   RunLock lock(common, options);
   const LockOutcome outcome = acquire_for(command_pid, lock, sources);
   if (outcome == LockOutcome::interrupted) return status::success;
-  if (outcome == LockOutcome::timed_out) return options.conflict_status;
-  send_message(channel, fmt::format("{}{} {}", held_prefix, own_holder_id(), lock.tokens()));
+  if (outcome == LockOutcome::timed_out) return options.wait_timeout_exit_status;
+  send_message(channel,
+               fmt::format("{}{} {}", held_message_prefix, own_holder_id(), lock.tokens()));
   const Command command{
       [&](int signal) {
         send_signal(sources.command_pidfd, signal);
@@ -106,10 +107,10 @@ int hold_lock_for(pid_t command_pid, const EventSources& sources, int channel,
       [&](ReceivedSignal received) { forward_signal(received, sources.command_pidfd); },
       [&] { return has_exited(sources.command_pidfd); }, [] { return false; },
       [] { return pid_t{0}; }};
-  const bool lost = supervise(command, lock, sources);
+  const bool was_lock_lost = supervise(command, lock, sources);
   if (!receive_message(channel).empty()) lock.waive_at_least();
-  (void)lock.release(lost);
-  if (lock.reserves_beyond_lease) allow_quick_exit(sources.signal_fd, status::success);
+  (void)lock.release(was_lock_lost);
+  if (lock.keeps_keys_beyond_lease) make_exit_interruptible(sources.signal_fd, status::success);
   return status::success;
 }
 
@@ -157,7 +158,7 @@ void start_keeper(const KeeperChannel& channel, const CommonOptions& common,
       return hold_lock_for(command_pid, {catch_signals_for_command(), command_pidfd},
                            channel.keeper_fd, common, options);
     });
-    send_message(channel.keeper_fd, fmt::format("{}{}", exit_prefix, result));
+    send_message(channel.keeper_fd, fmt::format("{}{}", exit_message_prefix, result));
     // Unlike _exit(), exit() lets background threads finish removing entries from memcached.
     std::exit(0);
   }
@@ -180,15 +181,17 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
   const KeeperChannel channel;
   start_keeper(channel, common, options);
   const std::string message = receive_message(channel.command_fd);
-  if (message.starts_with(exit_prefix)) return std::stoi(message.substr(exit_prefix.size()));
-  if (!message.starts_with(held_prefix)) {
-    return report_failure(status::system,
+  if (message.starts_with(exit_message_prefix))
+    return std::stoi(message.substr(exit_message_prefix.size()));
+  if (!message.starts_with(held_message_prefix)) {
+    return report_failure(status::os_error,
                           "the helper process that holds the lock exited unexpectedly");
   }
-  const auto space = message.find(' ', held_prefix.size());
-  export_lock_to_environment(message.substr(space + 1),
-                             message.substr(held_prefix.size(), space - held_prefix.size()),
-                             options.majority);
+  const auto holder_id_end = message.find(' ', held_message_prefix.size());
+  export_lock_to_environment(
+      message.substr(holder_id_end + 1),
+      message.substr(held_message_prefix.size(), holder_id_end - held_message_prefix.size()),
+      options.majority);
   std::vector<char*> arguments;
   std::vector<std::string> words = options.command;
   for (std::string& word : words) arguments.push_back(word.data());

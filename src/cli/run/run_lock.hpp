@@ -30,9 +30,9 @@ struct RunLock {
   /// Releases the lock, and warns if it was lost or cannot be released. Returns true if the release
   /// finds that the lock was lost, or if the caller already knew that (`was_lost`).
   bool release(bool was_lost);
-  /// Releases the keys that a killed process still holds. `id_prefix` is the common prefix of that
-  /// process's acquisition IDs.
-  void release_keys_of_killed_process(const std::string& id_prefix) const;
+  /// Releases the keys that a killed process still holds. `acquisition_id_prefix` is the common
+  /// prefix of that process's acquisition IDs.
+  void release_keys_of_killed_process(const std::string& acquisition_id_prefix) const;
 
   const RunOptions& options;
   const std::string scope;
@@ -40,14 +40,14 @@ struct RunLock {
   LockSet lock_set;
   /// Whether --at-least keeps the keys locked for longer than the lease. If so, the library's exit
   /// handler may have to wait for memcached in order to store the reservation.
-  bool reserves_beyond_lease = options.at_least > options.lease_length();
+  bool keeps_keys_beyond_lease = options.at_least > options.lease_length();
 };
 
 enum class LockOutcome { acquired, timed_out, interrupted };
 
 /// Acquires the lock, waiting as long as the options allow. If a signal interrupts the wait, its
-/// number is stored in `signal`. Propagates the exceptions of LockSet::lock(), and throws
-/// UsageError if a wait without a timeout would deadlock with an enclosing `run`.
-LockOutcome acquire(RunLock& lock, const EventSources& sources, int& signal);
+/// number is stored in `interrupting_signal`. Propagates the exceptions of LockSet::lock(), and
+/// throws UsageError if a wait without a timeout would deadlock with an enclosing `run`.
+LockOutcome acquire(RunLock& lock, const EventSources& sources, int& interrupting_signal);
 
 }  // namespace memcachedlock::cli

@@ -27,14 +27,14 @@ struct RunOptions {
   int slots = 1;
   bool majority = false;
   milliseconds at_least{0};
-  bool even_if_failed = false;  ///< `at_least` applies to a failed command too
-  bool strict = false;          ///< RestartGuard::strict
-  bool in_place = false;        ///< --no-fork: the command replaces this process
+  bool at_least_even_if_failed = false;  ///< `at_least` applies to a failed command too
+  bool strict = false;                   ///< RestartGuard::strict
+  bool no_fork = false;                  ///< --no-fork: the command replaces this process
   bool verbose = false;
   OnLost on_lost = OnLost::terminate;
   KillMode kill_mode = KillMode::control_group;
-  milliseconds grace{10'000};
-  int conflict_status = 1;
+  milliseconds sigkill_grace_period{10'000};
+  int wait_timeout_exit_status = 1;
   std::string note;  ///< LockOptions::note
 
   /// Returns the lease duration. The default is the longer of 30 s and `at_least`, capped at

@@ -25,9 +25,9 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
   const RunOptions& options = lock.options;
   // The library reports a loss shortly before the lease expires, so allow a margin when deciding
   // whether --max-hold was the cause.
-  constexpr std::chrono::seconds margin{1};
+  constexpr std::chrono::seconds tolerance{1};
   const bool reached_max_hold =
-      options.max_hold.count() > 0 && held_for + margin >= options.max_hold;
+      options.max_hold.count() > 0 && held_for + tolerance >= options.max_hold;
   warn(fmt::format(
       "{} {}, and another process may hold it now; {}", lock.name(),
       reached_max_hold ? "reached the --max-hold limit" : "was lost",
@@ -48,33 +48,34 @@ class LossHandler {
   LossHandler(const Command& command, const RunLock& lock)
       : command_(command),
         lock_(lock),
-        on_loss_(lock.lock_set.lost(), [this] { wake_fd_.notify(); }) {}
+        on_loss_(lock.lock_set.lost(), [this] { lock_lost_fd_.notify(); }) {}
 
   [[nodiscard]] bool is_lost() const { return is_lost_; }
   /// Returns whether the command's processes have been sent a signal because of the loss.
   [[nodiscard]] bool is_terminating() const {
     return is_lost_ && lock_.options.on_lost != OnLost::ignore;
   }
-  [[nodiscard]] bool has_sent_sigkill() const { return is_terminating() && !kill_at_; }
+  [[nodiscard]] bool has_sent_sigkill() const { return is_terminating() && !sigkill_at_; }
 
   /// Blocks until an event arrives from `sources`, the lock is lost, SIGKILL is due, or `until`
   /// passes.
   void wait(const EventSources& sources, Clock::time_point until) const {
-    wait_for(sources, wake_fd_, std::min(until, kill_at_.value_or(until)));
+    wait_for(sources, lock_lost_fd_, std::min(until, sigkill_at_.value_or(until)));
   }
 
   /// Signals the command if the lock has just been lost, and sends SIGKILL once the grace period
   /// has expired.
   void send_due_signals() {
     const RunOptions& options = lock_.options;
-    if (wake_fd_.take_notification()) {
+    if (lock_lost_fd_.take_notification()) {
       is_lost_ = true;
       if (is_terminating()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
-      if (options.on_lost == OnLost::terminate) kill_at_ = Clock::now() + options.grace;
-      warn_of_loss(lock_, Clock::now() - started_at_);
+      if (options.on_lost == OnLost::terminate)
+        sigkill_at_ = Clock::now() + options.sigkill_grace_period;
+      warn_of_loss(lock_, Clock::now() - command_started_at_);
     }
-    if (kill_at_ && Clock::now() >= *kill_at_) {
-      kill_at_.reset();
+    if (sigkill_at_ && Clock::now() >= *sigkill_at_) {
+      sigkill_at_.reset();
       command_.send(SIGKILL);
     }
   }
@@ -82,17 +83,17 @@ class LossHandler {
  private:
   const Command& command_;
   const RunLock& lock_;
-  const Clock::time_point started_at_ = Clock::now();
-  const WakeFd wake_fd_;
+  const Clock::time_point command_started_at_ = Clock::now();
+  const WakeFd lock_lost_fd_;
   const std::stop_callback<std::function<void()>> on_loss_;
   bool is_lost_ = false;
-  std::optional<Clock::time_point> kill_at_;
+  std::optional<Clock::time_point> sigkill_at_;
 };
 
 /// Waits for the processes that remain after the command has exited. Stops waiting once SIGKILL has
 /// been sent, because any process that survives it belongs to another user.
-void wait_for_remaining(const Command& command, const RunLock& lock, const EventSources& sources,
-                        LossHandler& loss_handler) {
+void wait_for_remaining_processes(const Command& command, const RunLock& lock,
+                                  const EventSources& sources, LossHandler& loss_handler) {
   // Polling is only a fallback, because SIGCHLD usually reports the exit of the last process.
   constexpr std::chrono::seconds poll_interval{1};
   constexpr std::chrono::seconds warn_after{3};
@@ -127,7 +128,7 @@ bool supervise(const Command& command, const RunLock& lock, const EventSources& 
   // its own copy of the signal, and terminate_remaining() needs to know about it.
   forward_signals(command, sources);
   if (loss_handler.is_terminating() || command.terminate_remaining())
-    wait_for_remaining(command, lock, sources, loss_handler);
+    wait_for_remaining_processes(command, lock, sources, loss_handler);
   return loss_handler.is_lost();
 }
 

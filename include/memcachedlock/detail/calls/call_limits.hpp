@@ -39,10 +39,11 @@ struct CallLimits {
   [[nodiscard]] CallLimits with(std::stop_token token) const {
     return {std::move(token), deadline, skip_if_held};
   }
-  /// Returns a copy with the deadline `time`, unless the existing deadline is earlier.
+  /// Returns a copy with the deadline `new_deadline`, unless the existing deadline is earlier.
   template <class AnyClock, class Duration>
-  [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
-    const auto remaining = detail::wait_limit(time);
+  [[nodiscard]] CallLimits with(
+      const std::chrono::time_point<AnyClock, Duration>& new_deadline) const {
+    const auto remaining = detail::wait_limit(new_deadline);
     if (!remaining || (deadline && *deadline - Clock::now() < *remaining)) return *this;
     return {stop, Clock::now() + *remaining, skip_if_held};
   }

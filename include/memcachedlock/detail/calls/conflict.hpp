@@ -18,12 +18,12 @@
 
 namespace memcachedlock::detail {
 
-template <class Expected, auto predicate>
+template <class ConflictType, auto predicate>
 struct ExceptionMatcher {
   static bool matches_current_exception() {
     try {
       throw;
-    } catch (const Expected& error) {
+    } catch (const ConflictType& error) {
       return static_cast<bool>(std::invoke(predicate, error));
     } catch (...) {
       return false;
@@ -34,7 +34,7 @@ struct ExceptionMatcher {
       -> std::invoke_result_t<const Call&> {
     try {
       return call();
-    } catch (const Expected& error) {
+    } catch (const ConflictType& error) {
       if (std::invoke(predicate, error)) on_conflict();
       throw;
     }
@@ -47,12 +47,13 @@ struct MatchAnyError {
 
 /// Detects one kind of conflict. `ExceptionToThrow` is the type that the library throws when it has
 /// to report a conflict itself, or void if the matcher has no such type.
-template <class Expected>
-struct ConflictMatcher : ExceptionMatcher<Expected, MatchAnyError{}> {
-  using ExceptionToThrow = Expected;
+template <class ConflictType>
+struct ConflictMatcher : ExceptionMatcher<ConflictType, MatchAnyError{}> {
+  using ExceptionToThrow = ConflictType;
 };
-template <class Expected, auto predicate>
-struct ConflictMatcher<ConflictIf<Expected, predicate>> : ExceptionMatcher<Expected, predicate> {
+template <class ConflictType, auto predicate>
+struct ConflictMatcher<ConflictIf<ConflictType, predicate>>
+    : ExceptionMatcher<ConflictType, predicate> {
   using ExceptionToThrow = void;
 };
 template <auto predicate>
@@ -74,10 +75,10 @@ struct ConflictMatcher<ConflictResult<predicate>> {
   }
   using ExceptionToThrow = void;
 };
-template <class Expected, class... Others>
-struct ConflictMatcher<AnyOf<Expected, Others...>> {
+template <class ConflictType, class... Others>
+struct ConflictMatcher<AnyOf<ConflictType, Others...>> {
   static bool matches_current_exception() {
-    return ConflictMatcher<Expected>::matches_current_exception() ||
+    return ConflictMatcher<ConflictType>::matches_current_exception() ||
            (ConflictMatcher<Others>::matches_current_exception() || ...);
   }
   template <class Call, class OnConflict>
@@ -85,11 +86,11 @@ struct ConflictMatcher<AnyOf<Expected, Others...>> {
       -> std::invoke_result_t<const Call&> {
     return ConflictMatcher<AnyOf<Others...>>::call_and_detect(
         [&]() -> decltype(auto) {
-          return ConflictMatcher<Expected>::call_and_detect(call, on_conflict);
+          return ConflictMatcher<ConflictType>::call_and_detect(call, on_conflict);
         },
         on_conflict);
   }
-  using ExceptionToThrow = typename ConflictMatcher<Expected>::ExceptionToThrow;
+  using ExceptionToThrow = typename ConflictMatcher<ConflictType>::ExceptionToThrow;
 };
 
 template <class Conflict>
@@ -100,10 +101,11 @@ template <class... Conflicts>
 inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_result<Conflicts> ||
                                                                   ...);
 
-/// Returns whether the exception being handled matches one of `Expected`.
-template <class... Expected>
+/// Returns whether the exception being handled matches one of `ConflictTypes`.
+template <class... ConflictTypes>
 bool current_exception_matches() {
-  return !is_thread_exiting() && (ConflictMatcher<Expected>::matches_current_exception() || ...);
+  return !is_thread_exiting() &&
+         (ConflictMatcher<ConflictTypes>::matches_current_exception() || ...);
 }
 
 /// Returns `call()`. If the call throws or returns one of `Conflicts`, calls `on_conflict()` once.

@@ -38,8 +38,8 @@ inline std::string describe_keys(const std::vector<std::string>& keys) {
 template <class AnyLock>
 [[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
   if constexpr (std::derived_from<AnyLock, LockSet>) {
-    const std::string& lost = lock.lost_keys().empty() ? key : lock.lost_keys().front();
-    raise_lost(lost, std::string(), lease.fencing_tokens()[lost], lease);
+    const std::string& lost_key = lock.lost_keys().empty() ? key : lock.lost_keys().front();
+    raise_lost(lost_key, std::string(), lease.fencing_tokens()[lost_key], lease);
   } else {
     std::string server;
     if constexpr (requires { lock.server(); }) server = lock.server();

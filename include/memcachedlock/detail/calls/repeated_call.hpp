@@ -117,9 +117,9 @@ template <class F>
 struct Callee : std::type_identity<F> {};
 template <class F>
 struct Callee<std::reference_wrapper<F>> : Callee<std::decay_t<F>> {};
-template <template <class...> class Binder, class F, class... Bound>
+template <template <class...> class Binder, class F, class... BoundArgs>
 requires is_specialization_of<Binder, BindFrontResult>
-struct Callee<Binder<F, Bound...>> : Callee<F> {
+struct Callee<Binder<F, BoundArgs...>> : Callee<F> {
 };
 #if defined(_GLIBCXX_RELEASE) && _GLIBCXX_RELEASE >= 16
 // libstdc++ 16 uses one class template for std::bind_front() and std::bind_back(), with a leading
@@ -130,35 +130,35 @@ template <template <bool, class...> class Template, class... TemplateArgs>
 inline constexpr bool is_bind_front_specialization<Template, Template<false, TemplateArgs...>> =
     true;
 
-template <template <bool, class...> class Binder, class F, class... Bound>
+template <template <bool, class...> class Binder, class F, class... BoundArgs>
 requires is_bind_front_specialization<Binder, BindFrontResult>
-struct Callee<Binder<false, F, Bound...>> : Callee<F> {
+struct Callee<Binder<false, F, BoundArgs...>> : Callee<F> {
 };
 #endif
 
-template <class... Types>
+template <class... ParameterTypes>
 struct Parameters {
   /// False if a by-value parameter claims to be copyable (std::is_copy_constructible) although a
   /// copy would not compile, as with a vector of unique_ptr.
   static constexpr bool do_all_copies_compile =
-      ((std::is_reference_v<Types> || !std::is_copy_constructible_v<Types> ||
-        is_copyable<Types>()) &&
+      ((std::is_reference_v<ParameterTypes> || !std::is_copy_constructible_v<ParameterTypes> ||
+        is_copyable<ParameterTypes>()) &&
        ...);
   /// Whether the argument is an lvalue, a scalar, or of exactly the type of a parameter, so that no
   /// implicit conversion can move from it.
   template <class Arg, class Unqualified = std::remove_cvref_t<Arg>>
   static constexpr bool accepts_without_conversion =
       std::is_lvalue_reference_v<Arg> || std::is_scalar_v<Unqualified> ||
-      (std::is_same_v<std::remove_cvref_t<Types>, Unqualified> || ...);
+      (std::is_same_v<std::remove_cvref_t<ParameterTypes>, Unqualified> || ...);
 };
 
 // These functions are never defined, because they are used only inside decltype.
-template <class Result, class... Types>
-Parameters<Types...> parameters_of(Result (*function)(Types...));
-template <class Result, class Class, class... Types>
-Parameters<Types...> parameters_of(Result (Class::*function)(Types...));
-template <class Result, class Class, class... Types>
-Parameters<Types...> parameters_of(Result (Class::*function)(Types...) const);
+template <class Result, class... ParameterTypes>
+Parameters<ParameterTypes...> parameters_of(Result (*function)(ParameterTypes...));
+template <class Result, class Class, class... ParameterTypes>
+Parameters<ParameterTypes...> parameters_of(Result (Class::*function)(ParameterTypes...));
+template <class Result, class Class, class... ParameterTypes>
+Parameters<ParameterTypes...> parameters_of(Result (Class::*function)(ParameterTypes...) const);
 template <class F>
 auto parameters_of(const F& object) -> decltype(detail::parameters_of(&F::operator()));
 template <class F>

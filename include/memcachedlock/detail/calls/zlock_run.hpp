@@ -96,22 +96,22 @@ class ZLockRun {
   template <class Result, class Body, class CheckArguments>
   Result run_and_retry(Body& body, const CheckArguments& check_arguments) {
     limits_.acquire(lock_, options_.max_wait);
-    std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
+    std::unique_lock<AnyLock> unlock_guard(lock_, std::adopt_lock);
     const Lease first_attempt_lease = lock_.lease();
-    const Repetition repetition =
+    const Repetition retryability =
         options_.max_attempts > 1 ? check_arguments() : Repetition::possible;
 
     for (int attempt = 1;; ++attempt) {
       const bool is_last_attempt =
-          attempt == options_.max_attempts || repetition != Repetition::possible;
+          attempt == options_.max_attempts || retryability != Repetition::possible;
       const Lease lease = attempt == 1 ? first_attempt_lease : lock_.lease();
       const auto call = [&]() -> decltype(auto) { return body(lease, is_last_attempt); };
       const auto on_conflict = [&] {
         lock_.notify(EventKind::conflict, attempt);
         if (!is_last_attempt) throw Retry();
-        repetition == Repetition::possible
+        retryability == Repetition::possible
             ? detail::warn_of_last_conflict(lock_, first_attempt_lease, attempt)
-            : detail::warn_of_no_retry(lock_, repetition);
+            : detail::warn_of_no_retry(lock_, retryability);
       };
 
       try {
@@ -123,7 +123,7 @@ class ZLockRun {
 
       // The lock stays held between attempts, so that no other writer can get ahead of the retry.
       std::this_thread::sleep_for(detail::retry_pause(attempt));
-      renew_or_lock_again(held);
+      renew_or_lock_again(unlock_guard);
       lock_.notify(EventKind::retried, attempt + 1);
     }
   }
@@ -143,30 +143,31 @@ class ZLockRun {
           "memcachedlock: this transaction had to wait for the lock and is now stale; retry the "
           "transaction, for which the lock is reserved");
     }
-    std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
+    std::unique_lock<AnyLock> unlock_guard(lock_, std::adopt_lock);
     detail::note_outer_lock(lock_);
 
     // The application commits only after the function has returned. If it has set
     // `until_transaction_ends`, pass the lock to that callback so that it stays held until then.
-    // Otherwise, `held` releases the lock on return.
-    const auto release_or_defer = [&] {
+    // Otherwise, `unlock_guard` releases the lock on return.
+    const auto defer_release_if_configured = [&] {
       if (!options_.until_transaction_ends) return;
-      const auto hand_to_transaction = options_.until_transaction_ends;
-      held.release();
-      hand_to_transaction(lock_.defer_release());
+      const auto keep_until_transaction_ends = options_.until_transaction_ends;
+      unlock_guard.release();
+      keep_until_transaction_ends(lock_.defer_release());
     };
     const auto call = [&]() -> Result {
       return static_cast<Result>(body(lock_.lease(), /*is_last_attempt=*/true));
     };
     const auto on_conflict = [&] {
-      if (!held.owns_lock()) return;  // the lock was handed over to the transaction
-      held.release();
+      if (!unlock_guard.owns_lock()) return;  // the lock was handed over to the transaction
+      unlock_guard.release();
       is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
       lock_.notify(EventKind::conflict);
     };
 
     return detail::detect_conflict<ConflictErrors...>(
-        [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); }, on_conflict);
+        [&]() -> decltype(auto) { return detail::call_then(call, defer_release_if_configured); },
+        on_conflict);
   }
 
   enum class AfterAcquire { run, restart_transaction };
@@ -185,12 +186,12 @@ class ZLockRun {
       limits_.check_restart_guard(lock_);
       limits_.give_up(LockRef(lock_).key());
     }
-    const OuterWait wait =
+    const OuterWait wait_strategy =
         detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
-    if (wait == OuterWait::later) return AfterAcquire::restart_transaction;
+    if (wait_strategy == OuterWait::later) return AfterAcquire::restart_transaction;
 
     limits_.acquire(lock_, options_.max_wait);
-    if (wait == OuterWait::now_and_run) return AfterAcquire::run;
+    if (wait_strategy == OuterWait::now_and_run) return AfterAcquire::run;
 
     // A fail-open acquire returns without the lock after a deadlock or during an outage. Run the
     // function anyway in that case, because a retry of the transaction would end the same way.
@@ -202,18 +203,18 @@ class ZLockRun {
 
   /// Gives the next attempt a full lease. If the lock was lost or never acquired, waits for it
   /// again.
-  void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
+  void renew_or_lock_again(std::unique_lock<AnyLock>& unlock_guard) {
     try {
       if (lock_.extend()) return;
     } catch (const Error&) {
       return;  // Continue with the old lease, since the store protects its data in any case.
     }
 
-    const auto max_pending_registration = detail::stay_pending(lock_);
-    held.unlock();
+    const auto pending_call_guard = detail::stay_pending(lock_);
+    unlock_guard.unlock();
     // The function has already started, so the call's deadline and `skip_if_held` no longer apply.
     lock_.lock(limits_.stop);
-    held = std::unique_lock(lock_, std::adopt_lock);
+    unlock_guard = std::unique_lock(lock_, std::adopt_lock);
   }
 
   AnyLock& lock_;

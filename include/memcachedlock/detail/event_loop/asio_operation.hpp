@@ -78,8 +78,8 @@ class AsioOperations : public boost::asio::execution_context::service {
     // A work guard, which keeps the context's run() from returning while the handler runs.
     std::shared_ptr<void> work;
 
-    static bool is_current(const HandlerThread& item) {
-      return item.id == std::this_thread::get_id();
+    static bool is_current(const HandlerThread& handler_thread) {
+      return handler_thread.id == std::this_thread::get_id();
     }
   };
 
@@ -133,11 +133,11 @@ class AsioOperations : public boost::asio::execution_context::service {
   void shutdown() override {
     std::unique_lock lock(state_->mutex);
     state_->is_shut_down = true;
-    for (const auto& item : state_->pending) item->forsake();
+    for (const auto& operation : state_->pending) operation->forsake();
     while (!state_->pending.empty()) {
-      const auto next = state_->pending.extract(state_->pending.begin());
+      const auto operation_node = state_->pending.extract(state_->pending.begin());
       lock.unlock();
-      next.value()->abandon();
+      operation_node.value()->abandon();
       lock.lock();
     }
     state_->thread_finished.wait(lock, [this] { return state_->posting_thread_count == 0; });
@@ -157,7 +157,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
     state_->handler_threads.clear();
-    for (const auto& item : pending) item->cancel_in_child();
+    for (const auto& operation : pending) operation->cancel_in_child();
   }
 
   const std::shared_ptr<State> state_ = std::make_shared<State>();
@@ -212,7 +212,7 @@ class AsioOperation final
 
   /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
   /// exception.
-  template <class Async, class... Arguments>
+  template <class Operation, class... Arguments>
   void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
     try {
@@ -221,10 +221,11 @@ class AsioOperation final
       const auto done = [self](std::exception_ptr error, [[maybe_unused]] auto result) {
         self->complete(std::move(error), static_cast<Results>(result)...);
       };
-      operation_ = std::make_shared<Async>(lock_, arguments..., done);
-      auto slot = boost::asio::get_associated_cancellation_slot(handler_and_work_->handler);
-      if (slot.is_connected()) {
-        slot.assign(
+      operation_ = std::make_shared<Operation>(lock_, arguments..., done);
+      auto cancellation_slot =
+          boost::asio::get_associated_cancellation_slot(handler_and_work_->handler);
+      if (cancellation_slot.is_connected()) {
+        cancellation_slot.assign(
             [weak_operation = std::weak_ptr(operation_)](boost::asio::cancellation_type kind) {
               const auto operation = weak_operation.lock();
               if (operation && kind != boost::asio::cancellation_type::none) operation->cancel();
@@ -293,9 +294,9 @@ class AsioOperation final
     if constexpr (requires { executor.running_in_this_thread(); }) {
       if (executor.running_in_this_thread()) return std::nullopt;
     }
-    sigset_t mask{};
-    pthread_sigmask(SIG_SETMASK, nullptr, &mask);
-    return mask;
+    sigset_t signal_mask{};
+    pthread_sigmask(SIG_SETMASK, nullptr, &signal_mask);
+    return signal_mask;
   }
 
   static constexpr bool may_have_separate_context =
@@ -360,20 +361,21 @@ class AsioOperation final
   /// the handler returns. The guard is stored in the loop's AsioOperations state instead of the new
   /// thread, because the handler may destroy the loop, and the guard must not outlive it.
   template <class Completion>
-  void run_in_thread(Completion completion, const sigset_t& mask) {
+  void run_in_thread(Completion completion, const sigset_t& signal_mask) {
     using HandlerThread = AsioOperations::HandlerThread;
     // Allocate the list node first, because nothing may throw once the thread is running.
     std::list<HandlerThread> thread_node(1);
     // The new thread blocks on this mutex in take_handler_and_work() until it has been registered
     // below.
     const std::lock_guard lock(loop_context_->mutex);
-    std::thread thread([loop = loop_context_, run = std::move(completion), mask] {
-      pthread_sigmask(SIG_SETMASK, &mask, nullptr);
-      run();
-      const std::lock_guard exit_lock(loop->mutex);
-      loop->handler_threads.remove_if(HandlerThread::is_current);
-      loop->thread_finished.notify_all();
-    });
+    std::thread thread(
+        [loop_context = loop_context_, run_completion = std::move(completion), signal_mask] {
+          pthread_sigmask(SIG_SETMASK, &signal_mask, nullptr);
+          run_completion();
+          const std::lock_guard thread_exit_lock(loop_context->mutex);
+          loop_context->handler_threads.remove_if(HandlerThread::is_current);
+          loop_context->thread_finished.notify_all();
+        });
     thread_node.front() = {.id = thread.get_id(), .work = std::move(handler_and_work_->loop_work)};
     loop_context_->handler_threads.splice(loop_context_->handler_threads.end(), thread_node);
     thread.detach();
@@ -398,8 +400,9 @@ class AsioOperation final
   /// operation was abandoned, or a context has shut down.
   bool begin_posting() {
     return with_contexts_locked([this](auto contexts) {
-      const auto is_closed = [](const auto* context) { return context->is_shut_down; };
-      if (is_completion_posted_ || is_handler_taken_ || std::ranges::any_of(contexts, is_closed))
+      const auto has_shut_down = [](const auto* context) { return context->is_shut_down; };
+      if (is_completion_posted_ || is_handler_taken_ ||
+          std::ranges::any_of(contexts, has_shut_down))
         return false;
       for (auto* context : contexts) ++context->posting_thread_count;
       return true;
@@ -466,9 +469,9 @@ class AsioOperation final
   std::shared_ptr<AsyncOperation> operation_;
 };
 
-/// The initiation function object of an `Async` operation, whose handler takes an error and
+/// The initiation function object of an `Operation` operation, whose handler takes an error and
 /// `Results`. It exposes its executor because completion tokens such as cancel_after() need it.
-template <class Async, class Executor, class... Results>
+template <class Operation, class Executor, class... Results>
 class AsioInitiation {
  public:
   using executor_type = Executor;
@@ -485,7 +488,7 @@ class AsioInitiation {
       return std::make_shared<AsioOperation<Handler, Executor, Results...>>(
           std::move(handler), executor_, lock_, results_on_error...);
     };
-    std::apply(make_operation, results_on_error_)->template begin<Async>(arguments...);
+    std::apply(make_operation, results_on_error_)->template begin<Operation>(arguments...);
   }
 
  private:
@@ -519,15 +522,15 @@ constexpr bool is_yield_context() {
 /// std::exception_ptr to its handler, and some versions of yield_context rethrow that pointer even
 /// if it is null. The overload for yield_context therefore receives the pointer as a value, through
 /// as_tuple(), and rethrows it only if it is not null.
-template <class Token, class Start>
-auto start_with_token(Token&& token, const Start& start) {
-  return start(std::forward<Token>(token));
+template <class Token, class StartOperation>
+auto start_with_token(Token&& token, const StartOperation& start_operation) {
+  return start_operation(std::forward<Token>(token));
 }
 #if BOOST_VERSION >= 108000
-template <class Token, class Start>
-requires(is_yield_context<std::decay_t<Token>>()) auto start_with_token(Token&& token,
-                                                                        const Start& start) {
-  auto outcome = start(boost::asio::as_tuple(std::forward<Token>(token)));
+template <class Token, class StartOperation>
+requires(is_yield_context<std::decay_t<Token>>()) auto start_with_token(
+    Token&& token, const StartOperation& start_operation) {
+  auto outcome = start_operation(boost::asio::as_tuple(std::forward<Token>(token)));
   if (std::get<0>(outcome)) std::rethrow_exception(std::get<0>(outcome));
   if constexpr (std::tuple_size_v<decltype(outcome)> == 2) return std::get<1>(std::move(outcome));
 }
@@ -568,26 +571,26 @@ class YieldedError {
   mutable bool is_examined_ = false;
 };
 
-template <class Token, class Start>
+template <class Token, class StartOperation>
 requires IsOldYield<std::decay_t<Token>>
-auto start_with_token(Token&& token, const Start& start) {
-  return YieldedError(start(std::forward<Token>(token)));
+auto start_with_token(Token&& token, const StartOperation& start_operation) {
+  return YieldedError(start_operation(std::forward<Token>(token)));
 }
 #endif
 
-template <class Async, class Executor, class... Results, class Token, class... Arguments>
-auto initiate(AsioInitiation<Async, Executor, Results...> initiation, Token&& token,
+template <class Operation, class Executor, class... Results, class Token, class... Arguments>
+auto initiate(AsioInitiation<Operation, Executor, Results...> initiation, Token&& token,
               Arguments... arguments) {
   return detail::start_with_token(
-      std::forward<Token>(token), [&]<class Forwarded>(Forwarded&& forwarded) {
-        return boost::asio::async_initiate<Forwarded, void(std::exception_ptr, Results...)>(
-            std::move(initiation), forwarded, std::move(arguments)...);
+      std::forward<Token>(token), [&]<class AdaptedToken>(AdaptedToken&& adapted_token) {
+        return boost::asio::async_initiate<AdaptedToken, void(std::exception_ptr, Results...)>(
+            std::move(initiation), adapted_token, std::move(arguments)...);
       });
 }
 
-template <class Async, class Executor, class... Results>
+template <class Operation, class Executor, class... Results>
 auto initiation_of(const Executor& executor, LockRef lock, Results... results_on_error) {
-  return AsioInitiation<Async, Executor, Results...>(executor, lock, results_on_error...);
+  return AsioInitiation<Operation, Executor, Results...>(executor, lock, results_on_error...);
 }
 
 }  // namespace memcachedlock::detail

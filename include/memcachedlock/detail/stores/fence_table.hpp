@@ -44,12 +44,12 @@ namespace memcachedlock::detail {
 /// Returns the name of the table as an SQL identifier, with the schema quoted.
 inline std::string fence_table_name(const FenceOptions& options) {
   if (options.schema.empty()) return "memcachedlock_fence";
-  std::string quoted = "\"";
+  std::string quoted_schema = "\"";
   for (const char c : options.schema) {
     if (c == '\0') throw InvalidOption("FenceOptions::schema must not contain a NUL byte");
-    quoted.append(c == '"' ? 2 : 1, c);
+    quoted_schema.append(c == '"' ? 2 : 1, c);
   }
-  return quoted + "\".memcachedlock_fence";
+  return quoted_schema + "\".memcachedlock_fence";
 }
 
 /// Checks and stores fencing tokens. It uses only upserts, because a SELECT in a SERIALIZABLE
@@ -124,14 +124,14 @@ class FenceTable {
   /// characters is a single token from such a writer.
   [[nodiscard]] bool store_leased_token_in_key_row(const std::string& row,
                                                    const FencingToken& token) const {
-    const std::string leaseless_token_sql =
+    const std::string token_without_lease_sql =
         "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
     const FencingToken token_minus_one{token.epoch - (token.sequence == 0 ? 1 : 0),
                                        token.sequence - 1};
     return database_.change(
         upsert_sql("CASE WHEN kept.token > $3 THEN kept.token"
                    " ELSE excluded.token || " +
-                   leaseless_token_sql + " END WHERE " + leaseless_token_sql + " <= $3"),
+                   token_without_lease_sql + " END WHERE " + token_without_lease_sql + " <= $3"),
         row, token_minus_one.to_string() + "+", token.to_string());
   }
 
@@ -148,9 +148,9 @@ class FenceTable {
     if (rows.front() == key || !is_utf8(key) || key.find('\0') != std::string::npos) return rows;
     const bool is_printable =
         std::all_of(key.begin(), key.end(), [](char c) { return c >= ' ' && c <= '~'; });
-    const bool may_collide =
+    const bool may_equal_other_row_name =
         is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_row_prefix));
-    if (!may_collide && database_.can_name_row(key)) rows.push_back(key);
+    if (!may_equal_other_row_name && database_.can_name_row(key)) rows.push_back(key);
     return rows;
   }
 

@@ -46,9 +46,9 @@ enum class Reconnect { allowed, forbidden };
 /// the session holds locks, because the application would continue without them.
 template <class Connection>
 void set_reconnect([[maybe_unused]] Connection& connection, Reconnect reconnect) {
-  [[maybe_unused]] const bool inhibit = reconnect == Reconnect::forbidden;
-  if constexpr (requires { connection.inhibit_reactivation(inhibit); }) {
-    connection.inhibit_reactivation(inhibit);
+  [[maybe_unused]] const bool is_forbidden = reconnect == Reconnect::forbidden;
+  if constexpr (requires { connection.inhibit_reactivation(is_forbidden); }) {
+    connection.inhibit_reactivation(is_forbidden);
   }
 }
 #pragma GCC diagnostic pop
@@ -82,9 +82,9 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   /// Returns a unique serial number for the calling thread. std::thread::id is unsuitable because a
   /// later thread may reuse it.
   [[nodiscard]] static std::uint64_t this_thread() {
-    static std::atomic<std::uint64_t> last_serial{0};
-    thread_local const std::uint64_t serial = ++last_serial;
-    return serial;
+    static std::atomic<std::uint64_t> last_thread_serial{0};
+    thread_local const std::uint64_t thread_serial = ++last_thread_serial;
+    return thread_serial;
   }
 
   /// One advisory lock of a session.
@@ -102,17 +102,17 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   [[nodiscard]] static std::optional<Hold> find(pqxx::connection& connection,
                                                 const std::string& key) {
     const std::lock_guard lock(mutex);
-    const auto found = keys.find(&connection);
-    if (found == keys.end() || !found->second.contains(key)) return std::nullopt;
-    return found->second.at(key);
+    const auto locks_it = keys.find(&connection);
+    if (locks_it == keys.end() || !locks_it->second.contains(key)) return std::nullopt;
+    return locks_it->second.at(key);
   }
   template <class Predicate>
   [[nodiscard]] static std::optional<Hold> find_if(pqxx::connection& connection,
                                                    const Predicate& matches) {
     const std::lock_guard lock(mutex);
-    const auto found = keys.find(&connection);
-    if (found == keys.end()) return std::nullopt;
-    for (const auto& [key, hold] : found->second) {
+    const auto locks_it = keys.find(&connection);
+    if (locks_it == keys.end()) return std::nullopt;
+    for (const auto& [key, hold] : locks_it->second) {
       if (matches(hold)) return hold;
     }
     return std::nullopt;
@@ -127,12 +127,12 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   static void remove(pqxx::connection& connection, const std::string& key,
                      bool should_stay_closed) noexcept {
     const std::lock_guard lock(mutex);
-    const auto found = keys.find(&connection);
-    if (found == keys.end()) return;
-    const auto hold = found->second.find(key);
-    if (hold != found->second.end() && --hold->second.depth == 0) found->second.erase(hold);
-    if (!found->second.empty()) return;
-    keys.erase(found);
+    const auto locks_it = keys.find(&connection);
+    if (locks_it == keys.end()) return;
+    const auto hold = locks_it->second.find(key);
+    if (hold != locks_it->second.end() && --hold->second.depth == 0) locks_it->second.erase(hold);
+    if (!locks_it->second.empty()) return;
+    keys.erase(locks_it);
     if (should_stay_closed) return;
     try {
       set_reconnect(connection, Reconnect::allowed);
@@ -152,21 +152,21 @@ class CancelOnStop {
  public:
   CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
     if (!stop.stop_possible()) return;
-    thread_ = std::jthread([&connection, stop](const std::stop_token& helper_stop) {
-      std::stop_source wake_up;
-      const std::stop_callback on_stop(stop, [&] { wake_up.request_stop(); });
-      const std::stop_callback on_helper_stop(helper_stop, [&] { wake_up.request_stop(); });
+    thread_ = std::jthread([&connection, stop](const std::stop_token& destructor_stop) {
+      std::stop_source either_stop;
+      const std::stop_callback on_caller_stop(stop, [&] { either_stop.request_stop(); });
+      const std::stop_callback on_destruction(destructor_stop, [&] { either_stop.request_stop(); });
       std::mutex mutex;
       std::unique_lock lock(mutex);
-      std::condition_variable_any sleep;
-      const auto never = [] { return false; };
-      sleep.wait(lock, wake_up.get_token(), never);
-      while (!helper_stop.stop_requested()) {
+      std::condition_variable_any never_notified;
+      const auto always_false = [] { return false; };
+      never_notified.wait(lock, either_stop.get_token(), always_false);
+      while (!destructor_stop.stop_requested()) {
         try {
           connection.cancel_query();
         } catch (const std::exception&) {  // retried in the next iteration
         }
-        sleep.wait_for(lock, helper_stop, std::chrono::milliseconds(50), never);
+        never_notified.wait_for(lock, destructor_stop, std::chrono::milliseconds(50), always_false);
       }
     });
   }

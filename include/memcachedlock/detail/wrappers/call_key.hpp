@@ -135,12 +135,12 @@ template <class KeyFn, class... Args>
 auto key_of(const KeyFn& key_fn, Args&... args) {
   using Keys =
       std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
-  const auto copy_to_keys = []<class Result>(Result&& text) -> std::optional<Keys> {
+  const auto copy_to_keys = []<class Result>(Result&& key_result) -> std::optional<Keys> {
     if constexpr (StringLike<Result> || StringRange<Result>) {
-      return detail::to_key(std::forward<Result>(text));
+      return detail::to_key(std::forward<Result>(key_result));
     } else {
-      if (!text) return std::nullopt;
-      return detail::to_key(*std::forward<Result>(text));
+      if (!key_result) return std::nullopt;
+      return detail::to_key(*std::forward<Result>(key_result));
     }
   };
   try {

@@ -33,8 +33,8 @@ class ClientSource {
   ~ClientSource() = default;
   [[nodiscard]] MemcachedClient current() const {
     if (state_->explicit_client) return *state_->explicit_client;
-    const auto process_default = default_client();
-    return process_default ? *process_default : state_->from_environment();
+    const auto process_wide_client = default_client();
+    return process_wide_client ? *process_wide_client : state_->from_environment();
   }
 
  private:
@@ -44,12 +44,12 @@ class ClientSource {
     SharedState& operator=(const SharedState&) = delete;
     ~SharedState() { delete environment_client.load(); }
     const MemcachedClient& from_environment() {
-      const MemcachedClient* cached = environment_client.load();
-      if (cached != nullptr) return *cached;
+      const MemcachedClient* cached_client = environment_client.load();
+      if (cached_client != nullptr) return *cached_client;
       auto new_client = std::make_unique<MemcachedClient>(MemcachedClient::from_environment());
-      if (environment_client.compare_exchange_strong(cached, new_client.get()))
-        cached = new_client.release();
-      return *cached;
+      if (environment_client.compare_exchange_strong(cached_client, new_client.get()))
+        cached_client = new_client.release();
+      return *cached_client;
     }
     std::optional<MemcachedClient> explicit_client;
     std::atomic<const MemcachedClient*> environment_client{nullptr};

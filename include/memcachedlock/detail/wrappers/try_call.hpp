@@ -25,17 +25,17 @@ struct TryCallResult<void> : std::type_identity<bool> {};
 /// if another owner holds the lock.
 template <class Result, class Call>
 typename TryCallResult<Result>::type try_call(CallLimits limits, const Call& call) {
-  using Outcome = typename TryCallResult<Result>::type;
+  using OptionalResult = typename TryCallResult<Result>::type;
   limits.skip_if_held = true;
   try {
     if constexpr (std::is_void_v<Result>) {
       call(limits);
       return true;
     } else {
-      return Outcome(std::in_place, call(limits));
+      return OptionalResult(std::in_place, call(limits));
     }
   } catch (const CallSkipped&) {
-    return Outcome();
+    return OptionalResult();
   }
 }
 

@@ -51,7 +51,7 @@ void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] co
 template <class Result, class AnyLock, class F, class... Args>
 Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
-  std::unique_lock<AnyLock> held(lock, std::adopt_lock);
+  std::unique_lock<AnyLock> unlock_guard(lock, std::adopt_lock);
   detail::warn_if_result_is_async<typename ResultOf<F&, Args...>::type>(lock);
 
   Lease lease;
@@ -63,7 +63,7 @@ Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&
       [&]() -> Result {
         return static_cast<Result>(detail::call(callable, lease, std::forward<Args>(args)...));
       },
-      [&] { detail::release_or_raise(*held.release(), key, lease); });
+      [&] { detail::release_or_raise(*unlock_guard.release(), key, lease); });
 }
 
 /// How with_lock() and with_rlock() run one call. `AnyLock` is Lock or RLock.

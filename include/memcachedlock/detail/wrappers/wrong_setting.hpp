@@ -53,8 +53,8 @@ struct WrongSetting {
                 "memcachedlock: wrong options type for this lock: with_lock and with_rlock take "
                 "LockOptions, and with_zlock takes ZLockOptions");
 
-  template <class... Any>
-  WrongSetting operator()(Any&&...) const;
+  template <class... CallArgs>
+  WrongSetting operator()(CallArgs&&...) const;
   template <class Result>
   operator Result() const;  // NOLINT(*-explicit-constructor): converts to any result type
 };
