@@ -41,7 +41,7 @@ struct MoveServersOptions {
   bool skips_confirmation = false;
 };
 /// Switches all clients to a new server list. Prompts for confirmation on the terminal unless
-/// `options.yes` is set.
+/// `options.skips_confirmation` is set.
 int move_servers(const CommonOptions& common, const MoveServersOptions& options);
 
 struct TopOptions {

@@ -58,7 +58,8 @@ std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
   double total_ms = 0;
   for (bool is_first_number = true; is_first_number || !text.empty(); is_first_number = false) {
     const auto number = consume_number(text);
-    // Only a single number may lack its unit, because "1h30" could mean minutes or seconds.
+    // The unit may be omitted only if the whole text is one number, which then means seconds. In
+    // "1h30", the 30 could mean minutes or seconds.
     const auto unit = is_first_number && text.empty() ? std::optional(1'000.0) : consume_unit(text);
     if (!number || !unit) return std::nullopt;
     total_ms += *number * *unit;

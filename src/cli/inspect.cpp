@@ -25,7 +25,8 @@ namespace memcachedlock::cli {
 
 int inspect_lock(const CommonOptions& common, const std::string& key) {
   CommonOptions options = common;
-  // With notifications enabled, diagnose() would wait for a test datagram.
+  // Disable UDP notifications, because the call of diagnose() below would otherwise test them and
+  // wait for a datagram.
   options.notify = false;
   const MemcachedClient client = options.connect();
   const auto lock = inspect(client, key, common.scope);

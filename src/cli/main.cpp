@@ -66,7 +66,7 @@ struct CommandLine {
   std::function<int()> action;
 };
 
-/// Adds an option whose value is a duration, and passes the value to `set`.
+/// Adds an option whose value is a duration, and passes the value to `on_value`.
 void add_duration_option(CLI::App& app, const std::string& name, const std::string& help_text,
                          const std::function<void(milliseconds)>& on_value) {
   std::string display_name = name;
@@ -155,7 +155,8 @@ CommandLine::CommandLine() {
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
 /// with a dash.
 void CommandLine::add_key_option(CLI::App& command, const std::string& help_text) {
-  // Without option_text(), the help marks both spellings as REQUIRED.
+  // Without option_text(), --help would label both KEY and --key as REQUIRED, although one of them
+  // is enough.
   command.add_option("KEY,--key", key, help_text + " (write --key=KEY if it begins with a dash)")
       ->required()
       ->option_text("TEXT");
@@ -420,8 +421,8 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     run.command.assign(double_dash + 1, arguments.end());
     arguments.erase(double_dash, arguments.end());
   }
-  // CLI11 would consume the next argument as the value of `--option=`, so split it into `--option`
-  // and an empty argument.
+  // If an option has an empty value, as in `--scope=`, CLI11 would take the next argument as its
+  // value. Prevent that by splitting it into `--scope` and an empty argument.
   for (std::size_t pos = 0; pos < arguments.size() && arguments[pos] != "--"; ++pos) {
     std::string& word = arguments[pos];
     if (!word.starts_with("--") || word.find('=') != word.size() - 1) continue;

@@ -26,7 +26,7 @@ std::string state_label(const ServerState& state) {
   return state.in_use ? "in use" : "left out";
 }
 
-/// Describes the state of all servers together.
+/// Returns a summary of which server list the clients use, according to the servers.
 std::string summarize_servers(const std::vector<ServerState>& states) {
   std::vector<std::string> lists;
   for (const ServerState& state : states) {

@@ -139,7 +139,7 @@ std::string format_holder(const LockStatus& lock) {
 }
 
 std::string format_table(const std::vector<std::vector<std::string>>& rows, bool use_color) {
-  // A longer cell does not widen its column. It only shifts the rest of its own row.
+  // A cell that exceeds this width does not widen its column, but shifts the rest of its own row.
   constexpr std::size_t max_column_width = 40;
   std::vector<std::size_t> widths;
   for (const auto& row : rows) {

@@ -46,9 +46,9 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
 std::string format_details(const LockStatus& lock, bool use_color);
 std::vector<std::string> lock_table_header();
 std::vector<std::string> lock_table_row(const LockStatus& lock);
-/// During a server list change, appends the server to which the lock is moving to the last row, and
-/// adds the column heading if it is missing. Call this after all other cells of the row have been
-/// added.
+/// If a server list change moves the lock to another server, appends that server to the last row,
+/// and adds the heading "MOVES TO" if it is missing. Call this after all other cells of the row
+/// have been added.
 void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
 /// Returns "host:pid" for the first few waiters in the queue, followed by the number of remaining
 /// ones.

@@ -17,9 +17,8 @@ namespace memcachedlock::cli {
 
 namespace {
 
-// The signals that are never blocked. SIGABRT is deliberately left out of this list, because
-// systemd's watchdog sends it and it must be forwarded. abort() works even while SIGABRT is
-// blocked.
+// SIGABRT is deliberately missing from this list, because systemd's watchdog sends it and it must
+// be forwarded to the command. abort() works even while SIGABRT is blocked.
 constexpr std::array never_blocked_signals{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
                                            SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 

@@ -19,7 +19,7 @@ namespace memcachedlock::cli {
 void open_standard_streams() noexcept {
   for (const int stream_fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
     if (fcntl(stream_fd, F_GETFD) >= 0 || errno != EBADF) continue;
-    // open() returns the lowest free descriptor, which is this one.
+    // open() returns the lowest free descriptor, which is `stream_fd`.
     (void)!open("/dev/null", (stream_fd == STDIN_FILENO ? O_WRONLY : O_RDONLY) | O_CLOEXEC);
   }
 }

@@ -49,8 +49,8 @@ class Screen {
   }
 
   /// Returns whether this process is in the foreground and may use the terminal. Also returns true
-  /// if standard input is not the controlling terminal or has been hung up. After a hangup, the
-  /// next write fails.
+  /// if standard input is not the controlling terminal, or if the terminal has been hung up, which
+  /// the next write then reports as an error.
   static bool is_foreground() {
     const pid_t foreground_group = tcgetpgrp(STDIN_FILENO);
     return foreground_group < 0 || foreground_group == getpgrp();
@@ -287,15 +287,16 @@ class LockMonitor {
   [[nodiscard]] std::optional<double> acquisition_rate(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
     if (history.measured_release_count() > 0) return 1 / release_interval(history).count();
-    // The estimate is unreliable under contention, because each handover takes an unknown time.
+    // The estimate below assumes that the lock is in use whenever it appears held. Under
+    // contention, it also appears held for an unknown time while it passes to the next waiter.
     if (lock.usual_hold.count() == 0 || history.was_contended) return std::nullopt;
     return utilization(lock) / std::chrono::duration<double>(lock.usual_hold).count();
   }
 
-  /// The handover latency, which is how long a contended lock stays free between two holders. It is
-  /// computed as the mean interval between releases minus the typical hold time, because timestamps
-  /// from different hosts are subject to clock skew. If `is_below_resolution` is true, `time` is
-  /// only an upper bound.
+  /// How long a contended lock stays free between two holders. It is computed as the mean interval
+  /// between releases minus the typical hold time, because timestamps from different hosts are
+  /// subject to clock skew. If the latency is too short to measure, `is_below_resolution` is true
+  /// and `time` is an upper bound.
   struct HandoverLatency {
     std::chrono::microseconds time;
     bool is_below_resolution;

@@ -40,9 +40,9 @@ concept AwaitableLike = requires(T& result) {
 template <class T>
 concept AsyncResultType = FutureLike<T> || HasPromise<T> || AwaitableLike<T>;
 
-/// Whether T is a future, a coroutine or an awaitable, so that a callable may return it before its
-/// work is done. std::coroutine_traits is not tested, because synchronous result types may
-/// specialize it too.
+/// Whether T is a future, a coroutine or an awaitable. A function that returns such a type may not
+/// have finished its work yet. The test ignores std::coroutine_traits, because types such as
+/// std::optional may specialize it too, although they hold a finished result.
 template <class T>
 concept AsyncResult = AsyncResultType<std::remove_cvref_t<T>>;
 

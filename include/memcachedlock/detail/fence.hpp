@@ -1,4 +1,4 @@
-// The names of a lock's fencing tokens.
+// The map keys under which Lease::fencing_tokens() lists a lock's fencing tokens.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -8,9 +8,9 @@
 
 namespace memcachedlock::detail {
 
-/// Lets the empty function object `F` convert to function pointers, even after `&` or `*` is
-/// applied to it. Unlike a function, it keeps its default arguments and overloads when it is passed
-/// as a callable.
+/// Wraps the stateless function object `F` so that code written for a plain function still
+/// compiles: `f`, `&f` and `*f` all convert to a function pointer. Unlike a plain function, the
+/// object keeps its default arguments and overloads when it is passed as a callable.
 template <class F>
 struct LikeFunction : F {
   template <class... Args>

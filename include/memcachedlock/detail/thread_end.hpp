@@ -12,8 +12,9 @@ namespace memcachedlock::detail {
 /// `throw;`, or the C library aborts the process. A nested `try { throw; }` that swallows the
 /// unwinding aborts it as well.
 ///
-/// libc++abi aborts even after `throw;`. Application code therefore runs under a `catch (...)` only
-/// where neither a destructor nor a typed catch clause can do the job.
+/// With libc++abi, the process aborts even if the block rethrows. The library therefore calls
+/// application code inside a `try` with `catch (...)` only where neither a destructor nor a typed
+/// catch clause is sufficient.
 inline bool is_thread_exiting() noexcept { return std::current_exception() == nullptr; }
 
 }  // namespace memcachedlock::detail

@@ -179,11 +179,11 @@ Child::~Child() {
 
 void Child::start_guard(const std::function<void()>& cleanup_after_kill) {
   const Pipe pipe_from_parent;
-  // Read the name before forking, because own_holder_id() returns a different value in a child.
+  // Get the ID before forking, because own_holder_id() returns a different value in a child.
   const std::string holder_id = own_holder_id();
   guard_pid_ = fork();
-  // Throwing is safe here, because the child for the command has not called exec() yet, and the
-  // kernel kills it when this process exits.
+  // Throwing cannot leave the command running without a guard process. Its process is still waiting
+  // for permission to call exec(), and the kernel kills it when this process exits.
   if (guard_pid_ < 0) throw_errno("fork");
   if (guard_pid_ == 0) {
     close(pipe_from_parent.write);
@@ -208,8 +208,9 @@ void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id
     if (byte == guard_may_exit_message) _exit(0);
     has_exited_ = true;
   }
-  // EOF on the pipe means that the parent was killed. Its children have been reparented, so the
-  // command's processes are identified by their process group and their environment.
+  // EOF on the pipe means that `run`, the parent of this guard process, was killed. The command's
+  // processes now have a different parent, so they can be found only by their process group and
+  // their environment.
   if (!has_exited_) kill(pid_, SIGKILL);
   // Kill the command's process group too, in case it leads one.
   if (!has_exited_ || group() != 0) kill(-pid_, SIGKILL);
@@ -256,9 +257,9 @@ std::vector<Process> Child::processes() const {
     if (process.parent != self || process.id == guard_pid_) return false;
     if (are_daemons_exempt_ && process.session != getsid(0) && process.session != pid_)
       return false;
-    // As a subreaper, this process becomes the parent of all orphans among its descendants. If it
-    // already had children before it started the command, some orphans may be theirs, so a process
-    // counts only if its PID, process group or environment links it to the command.
+    // As a subreaper, this process adopts all orphans among its descendants. If it has children
+    // other than the command, an orphan may descend from one of those. A process then belongs to
+    // the command only if its PID, process group or environment shows that.
     return !has_unrelated_children_ || (process.id == pid_ && !has_exited_) ||
            (command_group != 0 && process.group == command_group) ||
            was_started_under_holder(process.id, holder_id);
@@ -266,7 +267,8 @@ std::vector<Process> Child::processes() const {
 }
 
 void Child::signal_all_processes(int signal, pid_t excluded_group) const {
-  // Signal the command or its process group directly, so that this works even without /proc.
+  // processes() finds nothing if /proc is unavailable, so signal the command or its process group
+  // by ID first. The loop then covers the other processes.
   const pid_t command_group = group();
   const std::vector<Process> command_processes = processes();
   if (command_group != 0 && command_group != excluded_group) kill(-command_group, signal);
@@ -291,8 +293,8 @@ void Child::forward(ReceivedSignal signal, KillMode mode) {
   if (signal.number == SIGTERM || signal.number == SIGINT) has_termination_request_ = true;
   // Many daemons use SIGQUIT to request a graceful shutdown.
   if (signal.number == SIGQUIT && mode == KillMode::mixed) has_termination_request_ = true;
-  // Daemons that the command started have not been signaled until now. They may ignore the SIGINT
-  // of Ctrl-C, in which case terminate_remaining() sends them SIGTERM.
+  // Daemons that the command started were exempt from signals until this one. If it is the SIGINT
+  // of Ctrl-C, they may ignore it, so terminate_remaining() also sends SIGTERM to those that do.
   if (ends_daemon_exemption) (void)terminate_remaining();
 }
 
@@ -333,9 +335,9 @@ void Child::send(int signal) {
 }
 
 bool Child::terminate_remaining() {
-  // A command may catch a signal and then exit, which also counts as termination by that signal.
-  // However, signals such as SIGHUP often mean "reload", so a successful exit after one of those is
-  // a normal exit.
+  // A command may handle a forwarded signal and then call exit(), which counts as termination by
+  // that signal. The exception is exit status 0 after a signal such as SIGHUP, which often means
+  // "reload" instead of "terminate".
   const bool was_asked_to_exit =
       has_termination_request_ || (last_fatal_signal_.signal != 0 && wait_status_ != 0);
   if (!was_asked_to_exit && !WIFSIGNALED(wait_status_)) return false;
@@ -372,7 +374,7 @@ void Child::reap_other_children() {
     siginfo_t info{};
     if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) != 0) return;
     if (info.si_pid == 0 || (info.si_pid == pid_ && !has_exited_)) return;
-    // The guard process, which kills the command if this process is killed, was itself killed.
+    // Forget the PID of a guard process that has died, because the kernel may reuse it.
     if (info.si_pid == guard_pid_) guard_pid_ = -1;
     waitpid(info.si_pid, nullptr, 0);
   }
@@ -390,9 +392,9 @@ bool Child::has_exited() {
     const int stop_signal = WSTOPSIG(wait_status_);
     if (stop_signal == SIGTSTP || stop_signal == SIGTTIN || stop_signal == SIGTTOU) {
       const bool was_continued = suspend_self();
-      // A command that stopped on SIGTTIN or SIGTTOU needs the terminal. If this process could not
-      // suspend itself, no shell has moved the job to the foreground, so the command would stop
-      // again immediately if it were continued.
+      // SIGTTIN and SIGTTOU stop a background command that uses the terminal. Continue such a
+      // command only if a shell has continued this process, which may have moved both to the
+      // foreground. Otherwise the command would stop again immediately.
       is_waiting_for_terminal_ = !was_continued && stop_signal != SIGTSTP;
       if (!is_waiting_for_terminal_) kill(kill_target(), SIGCONT);
     }

@@ -55,9 +55,9 @@ class Child {
   /// Call this after the command has exited. Returns whether a signal caused the exit. If so, sends
   /// SIGTERM to the remaining processes that did not receive that signal or that ignore Ctrl-C.
   ///
-  /// If the signal did not come through this process (for example, the command crashed), daemons
-  /// that the command started are left alone until this process receives a fatal signal or send()
-  /// is called.
+  /// If this process did not forward that signal (for example, because the command crashed),
+  /// daemons that the command started keep running until this process receives a fatal signal or
+  /// send() is called.
   [[nodiscard]] bool terminate_remaining();
   /// Call this after the command has exited. Returns one of its remaining processes as an argument
   /// for kill(), which is negative for a process group, or 0 if none remains.
@@ -99,18 +99,19 @@ class Child {
   pid_t pid_ = -1;
   bool leads_process_group_ = false;
   bool has_exited_ = false;
-  // The command is stopped waiting for the terminal, and this process could not suspend itself.
+  // Whether the command was stopped for using the terminal from the background (SIGTTIN or
+  // SIGTTOU), and has been left stopped because no shell can move it to the foreground.
   bool is_waiting_for_terminal_ = false;
   int exec_error_pipe_ = -1;  // read end of the pipe that reports the errno of exec()
   int exec_error_ = 0;
   int wait_status_ = 0;
   pid_t guard_pid_ = -1;
   int guard_pipe_ = -1;
-  // This process already had children before it started the command, for example from a shell's
-  // process substitution such as >(tee).
+  // Whether this process already had children before it started the command, for example from a
+  // shell's process substitution such as >(tee).
   bool has_unrelated_children_ = false;
   ForwardedSignal last_fatal_signal_;
-  // This process has received a termination request, such as SIGTERM.
+  // Whether this process has received SIGTERM, SIGINT or, with KillMode::mixed, SIGQUIT.
   bool has_termination_request_ = false;
   // While this is set, daemons that the command started (orphans in their own sessions) are neither
   // signaled nor waited for.

@@ -10,9 +10,10 @@
 
 namespace memcachedlock::cli {
 
-/// Returns an identifier for this process, which is the start of the random prefix that all of its
-/// acquisition IDs share. The rest of the prefix is not passed to the command. The host name and
-/// PID would not be unique, because two containers can share both.
+/// Returns an ID by which a nested `run` can recognize this process among the holders of a lock.
+/// All acquisition IDs of this process begin with it. It is only part of their common random
+/// prefix, so the command never sees the whole prefix. The host name and PID would not be unique,
+/// because two containers can share both.
 std::string own_holder_id();
 
 /// Sets the environment variables for the command. `tokens` contains the fencing tokens, separated
@@ -30,8 +31,8 @@ bool is_nested();
 /// is a semaphore and an unrelated holder could release a slot.
 pid_t find_blocking_enclosing_run(const LockStatus& lock);
 
-/// Returns whether the environment of a process shows that it was started under the lock of
-/// `holder_id`, which is a own_holder_id().
+/// Returns whether MEMCACHEDLOCK_HOLDERS in the environment of `process` contains `holder_id`. If
+/// so, the process descends from the `run` whose own_holder_id() is `holder_id`.
 bool was_started_under_holder(pid_t process, const std::string& holder_id);
 
 }  // namespace memcachedlock::cli

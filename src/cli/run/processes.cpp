@@ -60,7 +60,7 @@ std::optional<Process> find_process(pid_t id) {
   fields >> thread_count;
   constexpr int fields_before_ignored_signals = 12;
   skip_fields(fields, fields_before_ignored_signals);
-  unsigned long ignored_signal_mask = 0;  // bit mask of the ignored signals
+  unsigned long ignored_signal_mask = 0;
   fields >> ignored_signal_mask;
   process.ignores_sigint = (ignored_signal_mask & (1UL << (SIGINT - 1))) != 0;
   process.is_stopped = state == 'T';
@@ -71,6 +71,7 @@ std::optional<Process> find_process(pid_t id) {
 
 std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root) {
   std::vector<Process> processes = all_processes();
+  // Search breadth-first, moving the roots and then their descendants to the front of the vector.
   auto selected_end = std::partition(processes.begin(), processes.end(), is_root);
   for (auto parent_it = processes.begin(); parent_it != selected_end; ++parent_it) {
     selected_end = std::partition(selected_end, processes.end(), [&](const Process& other) {
@@ -84,8 +85,8 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
 
 bool has_living_members(pid_t group) {
   if (kill(-group, 0) != 0 && errno == ESRCH) return false;
-  // If PID 1 is not visible, /proc hides other users' processes. The group may contain such a
-  // process, so assume that it is alive.
+  // Assume that the group is alive if /proc may not show all of its members. PID 1 is invisible if
+  // /proc hides other users' processes (the hidepid mount option).
   if (!proc_matches_pid_namespace() || !find_process(1)) return true;
   return std::ranges::any_of(all_processes(), [&](const Process& process) {
     return process.group == group && !process.has_exited;

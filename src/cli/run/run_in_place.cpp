@@ -34,9 +34,9 @@ namespace {
 
 /// The connection between the process that becomes the command and the keeper, a helper process
 /// that holds the lock for it. The socket preserves message boundaries, and the messages are:
-///   held NAME TOKENS  from the keeper: it holds the lock
-///   exit STATUS       from the keeper: it does not hold the lock, and the process is to exit
-///   not begun         to the keeper: the command could not be executed
+///   held HOLDER_ID TOKENS  from the keeper: the lock is held, so execute the command
+///   exit STATUS            from the keeper: the lock was not acquired, so exit with STATUS
+///   not begun              to the keeper: the command could not be executed
 struct KeeperChannel {
   int command_fd = -1;
   int keeper_fd = -1;
@@ -102,8 +102,8 @@ int hold_lock_for(pid_t command_pid, const EventSources& sources, int channel,
         send_signal(sources.command_pidfd, signal);
         send_signal(sources.command_pidfd, SIGCONT);  // the process may be stopped
       },
-      // `inspect` shows the PID of this helper process as the holder, so a signal
-      // that somebody sends to the keeper is meant for the command.
+      // `inspect` shows the PID of this helper process as the lock's holder, so a user who signals
+      // that PID means to signal the command.
       [&](ReceivedSignal received) { forward_signal(received, sources.command_pidfd); },
       [&] { return has_exited(sources.command_pidfd); }, [] { return false; },
       [] { return pid_t{0}; }};

@@ -38,8 +38,9 @@ struct RunLock {
   const std::string scope;
   const MemcachedClient client;
   LockSet lock_set;
-  /// Whether --at-least keeps the keys locked for longer than the lease. If so, the library's exit
-  /// handler may have to wait for memcached in order to store the reservation.
+  /// Whether --at-least keeps the keys locked for longer than the lease. If so, exiting may be
+  /// slow, because the library's atexit handler waits until memcached has stored the reservation
+  /// that keeps them locked.
   bool keeps_keys_beyond_lease = options.at_least > options.lease_length();
 };
 

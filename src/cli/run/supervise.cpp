@@ -23,8 +23,8 @@ using Clock = std::chrono::steady_clock;
 
 void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
   const RunOptions& options = lock.options;
-  // The library reports a loss shortly before the lease expires, so allow a margin when deciding
-  // whether --max-hold was the cause.
+  // The library reports a loss shortly before the lease expires, so a loss slightly before
+  // --max-hold is also attributed to that limit.
   constexpr std::chrono::seconds tolerance{1};
   const bool reached_max_hold =
       options.max_hold.count() > 0 && held_for + tolerance >= options.max_hold;

@@ -45,7 +45,8 @@ void send_signal(int pidfd, int signal);
 /// forwarding would deliver the signal twice.
 void forward_signal(ReceivedSignal signal, int pidfd);
 
-/// Blocks until a signal arrives, the process exits, `wake_fd` is notified, or `until` has passed.
+/// Blocks until a signal arrives, the process of `sources.command_pidfd` exits, `wake_fd` is
+/// notified, or `until` has passed.
 void wait_for(const EventSources& sources, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 

@@ -39,7 +39,7 @@ struct CallLimits {
   [[nodiscard]] CallLimits with(std::stop_token token) const {
     return {std::move(token), deadline, skip_if_held};
   }
-  /// Returns a copy with the deadline `new_deadline`, unless the existing deadline is earlier.
+  /// Returns a copy whose deadline is the earlier of `new_deadline` and the existing deadline.
   template <class AnyClock, class Duration>
   [[nodiscard]] CallLimits with(
       const std::chrono::time_point<AnyClock, Duration>& new_deadline) const {

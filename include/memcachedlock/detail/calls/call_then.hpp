@@ -38,9 +38,9 @@ auto call_then(Call&& call, Finish&& finish) -> std::invoke_result_t<Call&> {
     try {
       return call();
     } catch (...) {
-      // `finish()` must not run if `call()` throws. The guard is dismissed here, because its
-      // destructor could not detect every case: std::uncaught_exceptions() misses the forced
-      // unwinding of an exiting thread.
+      // `finish()` must not run if `call()` throws. The guard's destructor cannot check that with
+      // std::uncaught_exceptions(), which does not count the stack unwinding of pthread_exit(), so
+      // the guard is dismissed here.
       finish_guard.dismiss();
       throw;
     }

@@ -1,4 +1,4 @@
-// Which exceptions and results of a store mean a conflict.
+// Recognizes the exceptions and return values with which a data store reports a write conflict.
 //
 // Each template argument of with_zlock() has a ConflictMatcher, whose call_and_detect() calls a
 // function and detects that kind of conflict. detect_conflict() nests these calls, one per

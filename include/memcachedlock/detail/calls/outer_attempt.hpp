@@ -1,6 +1,7 @@
-// The interface between a ZLock with Transaction::outside and the DeferredWaits of its thread. An
-// outer transaction is one that the application has begun and retries itself, and an attempt is one
-// run of it. A reserved lock stays locked for the next attempt.
+// Supports a ZLock that is used inside an *outer transaction*, which the application has begun and
+// retries itself (Transaction::outside). These functions report the transaction's progress to the
+// thread's DeferredWaits, which waits for contended locks between two attempts (runs) of the
+// transaction. To *reserve* a lock is to keep it locked for the next attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -25,8 +26,9 @@ enum class OuterWait {
   now,
   /// The call throws its conflict exception at once. DeferredWaits::wait() then waits for the lock.
   later,
-  /// The call waits and then runs the wrapped function. An earlier call for this lock threw its
-  /// conflict exception, but the transaction caught it, so throwing again would not cause a retry.
+  /// The call waits and then runs the wrapped function. This is used if the application has caught
+  /// the conflict exception of an earlier call for this lock and continued the transaction, so that
+  /// throwing again would not cause a retry.
   now_and_run,
 };
 

@@ -144,8 +144,8 @@ struct Parameters {
       ((std::is_reference_v<ParameterTypes> || !std::is_copy_constructible_v<ParameterTypes> ||
         is_copyable<ParameterTypes>()) &&
        ...);
-  /// Whether the argument is an lvalue, a scalar, or of exactly the type of a parameter, so that no
-  /// implicit conversion can move from it.
+  /// Whether the argument is an lvalue, is a scalar, or has exactly the type of a parameter. Any
+  /// other argument may need an implicit conversion, which could move from it.
   template <class Arg, class Unqualified = std::remove_cvref_t<Arg>>
   static constexpr bool accepts_without_conversion =
       std::is_lvalue_reference_v<Arg> || std::is_scalar_v<Unqualified> ||
@@ -178,8 +178,9 @@ template <class F, class... Args>
 concept CanProbeParameters = HasOneSignature<std::remove_const_t<F>> ||
     (ParametersOf<F>::template accepts_without_conversion<Args>&&...);
 
-/// Whether F accepts its rvalue arguments as const references and returns the same type. Nothing is
-/// then copied for a retry, and the result may refer to the arguments.
+/// Whether F can be called with const references in place of its rvalue arguments, and then still
+/// returns the same type. If so, all attempts use the caller's arguments instead of copies, so a
+/// result that refers to an argument does not dangle.
 template <class F, class... Args>
 concept OnlyReadsArguments = CanProbeParameters<F, Args...> && !HasUncopyableValueParameter<F> &&
                              Wrappable<F&, ReadOnlyArg<Args>...> &&
@@ -195,9 +196,9 @@ template <class F, class... Args>
 concept RetryableWithArguments = OnlyReadsArguments<F, Args&&...> ||(ReusableArgument<Args>&&...);
 
 /// Returns whether two objects of one polymorphic class have the same dynamic type. Unlike
-/// `typeid`, this also works for classes from a library that was built without RTTI. It returns
-/// false when in doubt, because without RTTI a duplicate vtable looks like the vtable of a derived
-/// class.
+/// `typeid`, this also works for classes from a library that was built without RTTI. For such a
+/// class, it may return false although the types are equal, because a second copy of the class's
+/// vtable cannot be distinguished from the vtable of a derived class.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool have_same_dynamic_type(const void* one,
                                                                const void* other) noexcept;
 

@@ -39,9 +39,8 @@ namespace memcachedlock::detail {
 template <class Body>
 concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wrappable<Body>;
 
-/// Warns that the last attempt of a call still conflicted. Does so only if `first_attempt_lease`,
-/// the lease of the first attempt, is still held, because the lock should then have prevented the
-/// conflicts.
+/// Warns that a call has had conflicts in all of its attempts, although it held the lock, which
+/// should have prevented them. Does nothing unless `first_attempt_lease` is still held.
 MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first_attempt_lease,
                                                 int attempts) noexcept;
 
@@ -159,7 +158,7 @@ class ZLockRun {
       return static_cast<Result>(body(lock_.lease(), /*is_last_attempt=*/true));
     };
     const auto on_conflict = [&] {
-      if (!unlock_guard.owns_lock()) return;  // the lock was handed over to the transaction
+      if (!unlock_guard.owns_lock()) return;  // `until_transaction_ends` now owns the lock
       unlock_guard.release();
       is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
       lock_.notify(EventKind::conflict);
@@ -194,7 +193,8 @@ class ZLockRun {
     if (wait_strategy == OuterWait::now_and_run) return AfterAcquire::run;
 
     // A fail-open acquire returns without the lock after a deadlock or during an outage. Run the
-    // function anyway in that case, because a retry of the transaction would end the same way.
+    // function unlocked in that case, because a retry of the transaction would not get the lock
+    // either.
     if (!lock_.owns_lock()) return AfterAcquire::run;
     lock_.reserve();
     note_outer_reservation();

@@ -53,9 +53,9 @@ namespace memcachedlock::detail {
 class PendingAsioOperation {
  public:
   virtual ~PendingAsioOperation() = default;
-  /// At shutdown, the execution context first calls forsake() on all operations, which stops their
-  /// requests without blocking. It then calls abandon() on each, which waits for a request in
-  /// flight and destroys the handler.
+  /// The execution context shuts down its operations in two steps. It first calls forsake() on
+  /// each, which returns immediately and prevents further memcached requests. It then calls
+  /// abandon() on each, which waits for any request in flight and destroys the handler.
   virtual void forsake() noexcept = 0;
   virtual void abandon() noexcept = 0;
   /// Completes the operation with Cancelled in a forked child, which lacks the background thread
@@ -210,8 +210,8 @@ class AsioOperation final
         handler_context_(separate_handler_context(handler_and_work_->handler_work.get_executor())),
         handler_signal_mask_(handler_signal_mask(executor)) {}
 
-  /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
-  /// exception.
+  /// Constructs `Operation(lock, arguments..., done)` and starts it. If that throws, the handler
+  /// receives the exception.
   template <class Operation, class... Arguments>
   void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
@@ -327,9 +327,9 @@ class AsioOperation final
     std::apply([&](Results... results) { this->complete(error, results...); }, results_on_error_);
   }
 
-  /// Posts the completion. If the executor rejects it, for example because memory is exhausted, the
-  /// exception propagates. The error is saved in `error_`, so the background thread can call this
-  /// function again.
+  /// Schedules the call of the handler. If the executor throws, for example because memory is
+  /// exhausted, the exception propagates and the background thread calls this function again. That
+  /// second call passes a null `error`, so the first call saves the error in `error_`.
   void complete(std::exception_ptr error, Results... results) {
     if (!begin_posting()) return;
     if (error) error_ = std::move(error);
@@ -365,8 +365,8 @@ class AsioOperation final
     using HandlerThread = AsioOperations::HandlerThread;
     // Allocate the list node first, because nothing may throw once the thread is running.
     std::list<HandlerThread> thread_node(1);
-    // The new thread blocks on this mutex in take_handler_and_work() until it has been registered
-    // below.
+    // Hold the mutex until the new thread has been added to `handler_threads`. The thread cannot
+    // run the handler before that, because take_handler_and_work() locks the same mutex.
     const std::lock_guard lock(loop_context_->mutex);
     std::thread thread(
         [loop_context = loop_context_, run_completion = std::move(completion), signal_mask] {
@@ -469,8 +469,9 @@ class AsioOperation final
   std::shared_ptr<AsyncOperation> operation_;
 };
 
-/// The initiation function object of an `Operation` operation, whose handler takes an error and
-/// `Results`. It exposes its executor because completion tokens such as cancel_after() need it.
+/// The function object that boost::asio::async_initiate() calls to start an `Operation`, whose
+/// handler takes an error and `Results`. It exposes its executor because completion tokens such as
+/// cancel_after() need it.
 template <class Operation, class Executor, class... Results>
 class AsioInitiation {
  public:
@@ -518,10 +519,10 @@ constexpr bool is_yield_context() {
   }
 }
 
-/// Starts an operation by calling `start(token)`, and returns the result. The operation passes a
-/// std::exception_ptr to its handler, and some versions of yield_context rethrow that pointer even
-/// if it is null. The overload for yield_context therefore receives the pointer as a value, through
-/// as_tuple(), and rethrows it only if it is not null.
+/// Starts an operation by calling `start_operation(token)`, and returns the result. The operation
+/// passes a std::exception_ptr to its handler, and some versions of yield_context rethrow that
+/// pointer even if it is null. The overload for yield_context therefore receives the pointer as a
+/// value, through as_tuple(), and rethrows it only if it is not null.
 template <class Token, class StartOperation>
 auto start_with_token(Token&& token, const StartOperation& start_operation) {
   return start_operation(std::forward<Token>(token));

@@ -44,7 +44,7 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
   const std::shared_ptr<Task> task_;
 };
 
-/// Acquires a lock. Waits in the same queues as the threads of the process.
+/// Acquires a lock. The operation waits in the same local queue as threads that call lock().
 class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
  public:
   /// The completion callback, which runs in a background thread. It receives either an error, or

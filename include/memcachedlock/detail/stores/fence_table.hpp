@@ -120,8 +120,9 @@ class FenceTable {
 
   /// Stores the token of a writer that passed its lease in the key's row, as `<highest token minus
   /// one>+<highest token passed without a lease>` (see the example at the top of this file).
-  /// Returns false if a writer without a lease has passed a higher token. A row of just 33
-  /// characters is a single token from such a writer.
+  /// Returns false if a writer without a lease has passed a higher token. A token has 33
+  /// characters, so the part after the "+" starts at position 35. A value without a "+" is a single
+  /// token from a writer without a lease.
   [[nodiscard]] bool store_leased_token_in_key_row(const std::string& row,
                                                    const FencingToken& token) const {
     const std::string token_without_lease_sql =

@@ -34,9 +34,9 @@ inline std::string database_key(std::string_view key) {
   constexpr std::size_t max_size = 500;
   std::string text = escape_to_ascii(key);
   if (text.size() <= max_size) return text;
-  // Key::item() returns a hash if the key is too long for memcached. If the key exceeds the limit
-  // only after escaping (for example, because it consists of backslashes), Key::item() returns it
-  // unhashed.
+  // Key::item() hashes a key that is too long for memcached. It returns a shorter key unhashed,
+  // which happens here if only the escaping has made the key too long (for example, a key that
+  // consists of backslashes).
   return "sha256:" + Key({}, {}, key).item();
 }
 

@@ -12,8 +12,8 @@
 
 namespace memcachedlock::detail {
 
-/// Does nothing. Its name appears as advice in the linker's errors if the application does not link
-/// the library.
+/// Does nothing. If the application forgets to link the library, the linker reports this function
+/// as undefined, so its name tells the user what to do.
 MEMCACHEDLOCK_EXPORT void
 link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexcept;
 

@@ -1,4 +1,4 @@
-// What try_call() of a wrapper does, and what it returns.
+// Implements a wrapper's try_call(), which skips the function if the lock is held.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -57,8 +57,8 @@ Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&
   Lease lease;
   if constexpr (HasLease<AnyLock>) lease = lock.lease();
 
-  // call_then() returns the function's result, but releases the lock first. `held.release()` only
-  // disarms the guard.
+  // call_then() releases the lock before it returns the function's result. `unlock_guard.release()`
+  // does not unlock, but only keeps the guard from unlocking a second time.
   return detail::call_then(
       [&]() -> Result {
         return static_cast<Result>(detail::call(callable, lease, std::forward<Args>(args)...));
