@@ -22,7 +22,7 @@ class Extension final : public ServerBatches<RenewalCall> {
   void send(std::span<RenewalCall> batch) noexcept override;
 
   const ExtendReason reason_;
-  const bool has_all_leases_;  // False if any of the leases was null.
+  const bool has_lease_for_every_key_;  // False if any of the leases was null.
 };
 
 /// Returns when to extend `lease` next: after half of its remaining time. An acquire uses this to

@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason)
     : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
       reason_(reason),
-      has_all_leases_(std::ranges::find(leases, nullptr) == leases.end()) {
+      has_lease_for_every_key_(std::ranges::find(leases, nullptr) == leases.end()) {
   for (RenewalCall& call : calls()) call.length = length;
 }
 
@@ -19,10 +19,10 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   // because they can run without memcached. However, an acquire may be extending this lease on
   // behalf of a nested fail-closed lock, which needs the response. Such an extension therefore uses
   // the breaker's rules for majority locks instead.
-  const bool needs_response =
+  const bool must_reach_server =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope breaker_scope(lock->cluster,
-                                   needs_response ? CallerKind::quorum : lock->caller());
+                                   must_reach_server ? CallerKind::quorum : lock->caller());
   try {
     lock.throw_if_skipped();
   } catch (const std::exception&) {
@@ -36,31 +36,35 @@ bool Extension::finish() {
   bool is_lost = false;
   std::exception_ptr first_error;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
-    const auto renewed_count = std::ranges::count(replicas, true, &RenewalCall::was_renewed);
+    const auto renewed_replica_count =
+        std::ranges::count(replicas, true, &RenewalCall::was_renewed);
     const auto failed_call = std::ranges::find_if(
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
-    const bool has_quorum = static_cast<std::size_t>(renewed_count) >= lease.spec().quorum_size();
+    const bool has_quorum =
+        static_cast<std::size_t>(renewed_replica_count) >= lease.spec().quorum_size();
     if (!has_quorum && failed_call == replicas.end()) lease.mark_lost();
     if (has_quorum) lease.renewal_policy().lengthen(replicas.front().length);
-    const bool is_for_caller = reason_ == ExtendReason::by_caller;
+    const bool is_requested_by_application = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;
       // No warning is needed if the application learns of the loss from the result of its extend
       // call. A ZLock still needs the warning, because ZLock::run() discards that result.
-      if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
+      if (is_requested_by_application && lease.spec().type != LockType::zlock)
+        lease.note_reported_loss();
       // Report the loss now only if the application requested the extension. An acquire that finds
       // the lease lost releases it, and that release reports the loss.
-      if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
+      if (is_requested_by_application && !lease.is_inherited() &&
+          lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
       if (!first_error) first_error = failed_call->error;
-    } else if (is_for_caller) {
+    } else if (is_requested_by_application) {
       lease.restart_max_hold();
       lease.notify(lease.routed_lock(), {.kind = EventKind::extended});
     }
   });
   if (first_error && !is_lost) std::rethrow_exception(first_error);
-  return !is_lost && has_all_leases_;
+  return !is_lost && has_lease_for_every_key_;
 }
 
 /// remaining() also reads the clock, so it is called in a separate statement. Within one

@@ -77,8 +77,8 @@ bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next_
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
 /// inherits only the remaining lease time. Setting `confirmed` to false triggers an early
 /// background renewal, which gives the thread a full lease if it holds the lock for long.
-Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& waiter_lock,
-                              const Cohort& cohort) MCL_REQUIRES(own.mutex) {
+Handoff make_handoff_reusing_entry(const HeldEntry& own, const RoutedLock& waiter_lock,
+                                   const Cohort& cohort) MCL_REQUIRES(own.mutex) {
   Handoff handoff;
   handoff.server = &waiter_lock.server();
   handoff.acquisition_id = own.acquisition_id;
@@ -148,7 +148,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
 
   const LockRequest& lock_request = next_waiter->lock_request();
   if (policy.is_entry_reusable() && may_reuse_holder_entry(own, *next_waiter, cohort)) {
-    Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
+    Handoff handoff = make_handoff_reusing_entry(own, lock_request.lock, cohort);
     // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
     if (!own.is_needed.exchange(false)) return false;
     if (!next_waiter->deliver(std::move(handoff)))
@@ -157,7 +157,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
   }
 
   for (int tries = 0; tries < max_tries && may_hand_over(own, *next_waiter, cohort); ++tries) {
-    const bool was_only_entry = own.record.entries.size() == 1;
+    const bool was_holder_only_entry = own.record.entries.size() == 1;
     // Use a fresh id for each hand-over attempt. If the request gets no response, we remove the
     // entry with that id, which cannot affect a lock that the waiter has since acquired by itself.
     const std::string acquisition_id = next_acquisition_id();
@@ -183,7 +183,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
       own.cas = handoff.snapshot.lock->cas;
       // With several entries, the hand-over is an append, which cannot conflict. It can only have
       // failed because the memcached item is full, so a retry would not help.
-      if (!was_only_entry) return false;
+      if (!was_holder_only_entry) return false;
     } catch (const std::exception&) {  // Includes std::bad_alloc.
       if (was_stored) schedule_removal(lock_request.lock, acquisition_id);
       throw;

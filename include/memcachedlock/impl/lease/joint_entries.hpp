@@ -48,9 +48,9 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   /// lost. Throws Unavailable, ServerError.
   [[nodiscard]] bool renew(std::chrono::milliseconds length, RenewalKind kind);
 
-  /// Removes the entries from their records. `was_held` says whether the lease was still valid when
-  /// the release began. Throws Unavailable, ServerError.
-  Release release(bool was_held);
+  /// Removes the entries from their records. `was_lease_valid` says whether the lease was still
+  /// valid when the release began. Throws Unavailable, ServerError.
+  Release release(bool was_lease_valid);
   void remove_all_async() noexcept;
   void remove_all_but_first_async() noexcept;  ///< Removes every entry except first().
   void stop_renewal() noexcept;
@@ -65,7 +65,7 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   bool renew_entry(RenewedEntry& renewed_entry, std::chrono::milliseconds length, RenewalKind kind);
   void repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                         std::chrono::milliseconds length);
-  void add_entry_at_server(Server& second_server, RenewedEntry& existing_entry);
+  void add_entry_at_server(Server& second_home_server, RenewedEntry& existing_entry);
   [[nodiscard]] bool is_held_or_reserved() const;
   [[nodiscard]] bool is_lease_still_valid() const;
   [[nodiscard]] bool is_held_at(const Server& server);

@@ -154,9 +154,9 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     // Each server records the longest lease in use, and a server list change waits that long for
     // leases to expire. Record at most the normal lease duration, so that one long reservation
     // (which keeps a lock without a holder) does not slow down every later change.
-    const milliseconds recorded_length =
+    const milliseconds lease_length_to_record =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
-    if (!cluster.allows_renewal(lock.server(), server_metadata, recorded_length, lock->key))
+    if (!cluster.allows_renewal(lock.server(), server_metadata, lease_length_to_record, lock->key))
       return false;
 
     // The lease needs an entry at both the key's current server and the server that it is moving
@@ -196,11 +196,11 @@ void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_
                              RestartGuard::off);
 }
 
-/// Also acquires the key at `second_server`, which also stores it during a server list change.
+/// Also acquires the key at `second_home_server`, which also stores it during a server list change.
 /// The lease keeps its fencing token, so the new entry is kept only if no other client can have
 /// held the lock in the meantime.
-void JointEntries::add_entry_at_server(Server& second_server, RenewedEntry& existing_entry) {
-  if (is_held_at(second_server)) return;
+void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry& existing_entry) {
+  if (is_held_at(second_home_server)) return;
   const RoutedLock& lock = existing_entry.held_entry.lock;
   std::string holder_label;
   {
@@ -220,14 +220,14 @@ void JointEntries::add_entry_at_server(Server& second_server, RenewedEntry& exis
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now())});
   auto second_grant = acquire_second_list_change_entry(
-      RoutedLock(lock.spec(), second_server), std::move(holder_label),
+      RoutedLock(lock.spec(), second_home_server), std::move(holder_label),
       existing_entry.held_entry.home, {fence, existing_entry.held_entry.until.load()},
       lease_length);
   if (!second_grant) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
-                                  lock->key.text(), second_server.name()),
-                      lock->key.text(), second_server.name());
+                                  lock->key.text(), second_home_server.name()),
+                      lock->key.text(), second_home_server.name());
   }
 
   // If the entry at the old server has expired, another client may have held the key since. That
@@ -358,7 +358,7 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
     if (!renewed_entry.held_entry.is_needed.load()) return true;
     if (!renewal.outcome)
       throw ServerError(renewal.conflict_message(), lock->key.text(), lock.server().name());
-    if (*renewal.outcome != RenewalOutcome::server_check_failed)
+    if (*renewal.outcome != RenewalOutcome::placement_check_failed)
       return renewal.outcome == RenewalOutcome::done;
     if (!renewal.error.empty()) {
       failure = renewal.error;
@@ -372,10 +372,10 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
 
 /// When called in a background thread, which is dedicated to one server and must not block on
 /// another, this only schedules the removal of the entries other than first().
-Release JointEntries::release(bool was_held) {
+Release JointEntries::release(bool was_lease_valid) {
   const auto release_entry = [&](HeldEntry& held_entry) {
     const MutexLock lock(held_entry.mutex);
-    return was_held ? release_after_reclaim(held_entry) : held_entry.release();
+    return was_lease_valid ? release_after_reclaim(held_entry) : held_entry.release();
   };
 
   Release other_entries_outcome = Release::released;

@@ -168,8 +168,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns the fencing token to report to the observer, or {0, 0} for a majority lock, which has
   /// a separate token at each server.
   [[nodiscard]] virtual FencingToken fencing_token_for_events() const noexcept { return {}; }
-  /// Notifies the observer of an event at the server of `event_lock`.
-  void notify(const RoutedLock& event_lock, Event event) const noexcept;
+  /// Notifies the observer of an event at the server of `lock_at_server`.
+  void notify(const RoutedLock& lock_at_server, Event event) const noexcept;
 
   /// Tracks the owner's reentrant holds on the lease. Guarded by the mutex of the ReentryTable.
   struct Reentry {

@@ -62,8 +62,9 @@ milliseconds KeyLease::remaining() const { return std::chrono::floor<millisecond
 
 FencingToken KeyLease::token_of(std::string_view key) const {
   if (key == spec().key.given()) return single_fencing_token();
-  const Key requested({}, {}, key);
-  throw InvalidKey("\"" + requested.text() + "\" is not the key of this lease", requested.text());
+  const Key requested_key({}, {}, key);
+  throw InvalidKey("\"" + requested_key.text() + "\" is not the key of this lease",
+                   requested_key.text());
 }
 
 std::stop_token KeyLease::lost() {
@@ -176,9 +177,9 @@ void KeyLease::restart_max_hold() noexcept {
   if (renewal_policy_.needs_renewals()) try_to_start_renewal();
 }
 
-void KeyLease::notify(const RoutedLock& event_lock, Event event) const noexcept {
+void KeyLease::notify(const RoutedLock& lock_at_server, Event event) const noexcept {
   event.token = fencing_token_for_events();
-  event_lock.notify(event);
+  lock_at_server.notify(event);
 }
 
 void KeyLease::notify_released(Release outcome) const noexcept {
@@ -206,12 +207,13 @@ void KeyLease::start_watchdog() {
 }
 
 void KeyLease::schedule_expiry_report() {
-  constexpr std::chrono::seconds grace_period{10};
+  constexpr std::chrono::seconds report_delay_after_expiry{10};
   if (auto expected_mode = WatchdogMode::off;
       !watchdog_mode_.compare_exchange_strong(expected_mode, WatchdogMode::after_expiry))
     return;
-  Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
-                                      Scheduler::Times::at(valid_until() + grace_period));
+  Scheduler::for_callbacks().schedule(
+      {shared_from_this(), &watchdog_},
+      Scheduler::Times::at(valid_until() + report_delay_after_expiry));
 }
 
 void KeyLease::stop_watchdog() noexcept {

@@ -51,17 +51,17 @@ class LeaseRenewal {
   /// memcached may have stored the renewal in an item whose TTL ends before the new lease does. In
   /// that case, returns the time until which the item, and thus the lease, is certain to last.
   /// Otherwise returns a default time point.
-  [[nodiscard]] Clock::time_point partial_renewal_end() const noexcept {
-    return partial_renewal_end_;
+  [[nodiscard]] Clock::time_point ttl_limited_lease_end() const noexcept {
+    return ttl_limited_lease_end_;
   }
 
   [[nodiscard]] HeldEntry& entry() const noexcept { return *held_entry_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_length_; }
 
  private:
-  /// How to write the renewal. `log_op` appends a log operation, which never conflicts with other
-  /// writers. `record` rewrites the whole item with `cas`, which also sets the item's expiry.
-  enum class WriteMethod { any, log_op, record };
+  /// How to write the renewal. `append` appends a log operation, which never conflicts with other
+  /// writers. `rewrite` rewrites the whole item with `cas`, which also sets the item's expiry.
+  enum class WriteMethod { any, append, rewrite };
 
   /// Checks whether the response shows the renewal. `end` is the expiry time that was written to
   /// the entry.
@@ -69,7 +69,7 @@ class LeaseRenewal {
   /// Returns whether this renewal is longer than the lease duration stored in the entry. Only a
   /// rewrite of the whole record can raise the stored duration.
   [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
-  [[nodiscard]] WriteMethod method_after_failure(const Entry& entry);
+  [[nodiscard]] WriteMethod write_method_for_retry(const Entry& entry);
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
   [[nodiscard]] Server::Write rewrite_request();
 
@@ -77,9 +77,9 @@ class LeaseRenewal {
   std::chrono::milliseconds lease_length_;
   bool is_reservation_;
   WriteMethod write_method_ = WriteMethod::any;
-  int failed_rewrites_ = 0;
+  int failed_rewrite_count_ = 0;
   // Whether the last request rewrote the record.
-  bool is_rewrite_ = false;
+  bool was_last_request_rewrite_ = false;
   // Whether the last response showed that memcached had applied the renewal.
   bool was_write_visible_ = false;
   // The record that the last rewrite sent.
@@ -89,7 +89,7 @@ class LeaseRenewal {
   std::uint64_t written_renewal_count_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
   std::optional<Clock::time_point> first_sent_at_;
-  Clock::time_point partial_renewal_end_{};
+  Clock::time_point ttl_limited_lease_end_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -30,37 +30,39 @@ Server::Write LeaseRenewal::next_request() {
   assert(held_entry.record.includes(held_entry.acquisition_id));
   const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
 
-  const bool wants_rewrite =
+  const bool prefers_rewrite =
       held_entry.record.needs_compaction() || !entry.is_bounded() ||
       exceeds_recorded_lease(entry) ||
       held_entry.record.expiry <
           held_entry.lock.server().clock().lease_end_time(item_ttl_with_margin(lease_length_) / 2);
   // On a key with many holders, the record has almost certainly changed since our last read, so a
   // `cas` would fail.
-  const bool may_cas = held_entry.cas.sent_at != Clock::time_point::min() &&
-                       !held_entry.lock->stats.has_many_holders();
-  const bool needs_rewrite = write_method_ == WriteMethod::record || held_entry.is_alone() ||
+  const bool is_cas_likely_to_succeed = held_entry.cas.sent_at != Clock::time_point::min() &&
+                                        !held_entry.lock->stats.has_many_holders();
+  const bool needs_rewrite = write_method_ == WriteMethod::rewrite || held_entry.is_alone() ||
                              held_entry.record.expiry == 0;
-  is_rewrite_ = needs_rewrite || (write_method_ == WriteMethod::any && wants_rewrite && may_cas);
+  was_last_request_rewrite_ = needs_rewrite || (write_method_ == WriteMethod::any &&
+                                                prefers_rewrite && is_cas_likely_to_succeed);
   written_renewal_count_ = entry.count + 1;
   ++held_entry.unacked_writes;
-  return is_rewrite_ ? rewrite_request() : append_request(entry);
+  return was_last_request_rewrite_ ? rewrite_request() : append_request(entry);
 }
 
 bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
   return held_entry_->lock->has_growing_lease() && !is_reservation_ && lease_length_ > entry.lease;
 }
 
-LeaseRenewal::WriteMethod LeaseRenewal::method_after_failure(const Entry& entry) {
+LeaseRenewal::WriteMethod LeaseRenewal::write_method_for_retry(const Entry& entry) {
   // If an append did not renew the lease, for example because the item expires too soon, a second
   // append would not either, so rewrite the record.
-  if (write_method_ == WriteMethod::record || !is_rewrite_) return WriteMethod::record;
+  if (write_method_ == WriteMethod::rewrite || !was_last_request_rewrite_)
+    return WriteMethod::rewrite;
   // After a failed rewrite we normally append. But only a rewrite can raise the lease duration
   // stored in the entry, which lets waiters detect a crashed holder sooner than the entry's expiry
   // time does. So if the duration is increasing, try a second rewrite, because the first one fails
   // whenever a waiter has joined since our last read (PROTOCOL.md, "Rules of growing leases").
-  return exceeds_recorded_lease(entry) && ++failed_rewrites_ < 2 ? WriteMethod::any
-                                                                 : WriteMethod::log_op;
+  return exceeds_recorded_lease(entry) && ++failed_rewrite_count_ < 2 ? WriteMethod::any
+                                                                      : WriteMethod::append;
 }
 
 Server::Write LeaseRenewal::append_request(const Entry& entry) const {
@@ -102,8 +104,9 @@ Server::Write LeaseRenewal::rewrite_request() {
   new_entry.has_bounded_flag = lease_length_ <= new_entry.lease;
   new_entry.count = written_renewal_count_;
   new_entry.confirmed = true;
-  const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - held_entry.since);
-  const milliseconds acquired_at = held_entry.lock.server().clock().wall_clock_now() - held_for;
+  const auto hold_duration = std::chrono::ceil<milliseconds>(Clock::now() - held_entry.since);
+  const milliseconds acquired_at =
+      held_entry.lock.server().clock().wall_clock_now() - hold_duration;
   // Clamp at zero, because the wall clock may be wrong by decades.
   new_entry.since = std::max(acquired_at, milliseconds(0));
   new_entry.reserved = is_reservation_;
@@ -114,9 +117,9 @@ Server::Write LeaseRenewal::rewrite_request() {
 LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& snapshot) {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
-  const bool has_written = written_renewal_count_ != 0;
-  assert(!has_written || held_entry.unacked_writes > 0);
-  if (has_written && !snapshot.was_resent) --held_entry.unacked_writes;
+  const bool was_request_a_write = written_renewal_count_ != 0;
+  assert(!was_request_a_write || held_entry.unacked_writes > 0);
+  if (was_request_a_write && !snapshot.was_resent) --held_entry.unacked_writes;
   if (!first_sent_at_) first_sent_at_ = sent_at;
 
   auto record = parse_record(snapshot.lock);
@@ -127,11 +130,11 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
 
   held_entry.cache_generation = CacheGeneration::of(snapshot);
   const std::int64_t end =
-      is_rewrite_ ? sent_record_.find(held_entry.acquisition_id)->end : snapshot.end;
+      was_last_request_rewrite_ ? sent_record_.find(held_entry.acquisition_id)->end : snapshot.end;
   held_entry.cas = snapshot.lock->cas;
   held_entry.record = *std::move(record);
   held_entry.lock->stats.note_record_size(held_entry.record);
-  return has_written ? evaluate_write(end) : Verdict::retry;
+  return was_request_a_write ? evaluate_write(end) : Verdict::retry;
 }
 
 /// A renewal takes effect only if the record that was read back shows it, and the memcached item
@@ -144,7 +147,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   const bool is_write_visible = entry.count >= written_renewal_count_ &&
                                 entry.reserved == is_reservation_ && entry.end >= end &&
                                 entry.allows_lease_of(lease_length_);
-  const bool item_lasts = held_entry.record.item_outlives_entry(entry, is_rewrite_);
+  const bool item_lasts = held_entry.record.item_outlives_entry(entry, was_last_request_rewrite_);
   const bool is_write_newly_visible = is_write_visible && !was_write_visible_;
   was_write_visible_ = is_write_visible;
 
@@ -152,15 +155,16 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   // this renewal. Waiters would then remove the entry after the duration stored in it, which is
   // shorter than the new lease. In that case, trust the renewal only once two consecutive responses
   // show it (PROTOCOL.md, "Rules of watched leases").
-  const bool may_be_earlier_write = held_entry.unacked_writes > 0 && entry.lease < lease_length_;
-  if (is_write_newly_visible && may_be_earlier_write) return Verdict::retry;
+  const bool may_stem_from_unacked_write =
+      held_entry.unacked_writes > 0 && entry.lease < lease_length_;
+  if (is_write_newly_visible && may_stem_from_unacked_write) return Verdict::retry;
   if (is_write_visible && item_lasts) return Verdict::applied;
 
-  write_method_ = method_after_failure(entry);
-  partial_renewal_end_ = {};
+  write_method_ = write_method_for_retry(entry);
+  ttl_limited_lease_end_ = {};
   if (is_write_visible && expiry != 0) {
     const milliseconds item_ttl = held_entry.lock.server().clock().time_left(expiry);
-    partial_renewal_end_ = std::min<Clock::time_point>(
+    ttl_limited_lease_end_ = std::min<Clock::time_point>(
         *first_sent_at_ + lease_length_,
         Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
   }

@@ -22,7 +22,7 @@ using std::chrono::milliseconds;
 /// Returns the server's metadata item if clients may already have acquired locks under it. Returns
 /// null if the item is missing, is still being set up (not `confirmed`), or is only the placeholder
 /// that is written when the server's hostname points to a new address.
-const ServerMetadata* metadata_in_use(const Snapshot& snapshot) {
+const ServerMetadata* confirmed_metadata_in(const Snapshot& snapshot) {
   const ServerMetadata* const metadata = metadata_in(snapshot);
   return metadata != nullptr && metadata->confirmed && !is_repointed_hostname_marker(*metadata)
              ? metadata
@@ -33,8 +33,8 @@ const ServerMetadata* metadata_in_use(const Snapshot& snapshot) {
 /// acquired. A restored entry is recognized by a fencing token from before the restart or flush.
 /// Entries of majority locks are always accepted, because a new one does not count toward a quorum
 /// until all earlier leases have expired.
-bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& snapshot) {
-  const ServerMetadata* const metadata = metadata_in_use(snapshot);
+bool are_all_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& snapshot) {
+  const ServerMetadata* const metadata = confirmed_metadata_in(snapshot);
   return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& entry) {
            return entry.belongs_to_majority_lock() ||
                   (entry.fence && entry.fence.epoch != metadata->fencing_epoch);
@@ -45,7 +45,7 @@ bool are_entries_reclaimed(const Record& record, const Entry* end, const Snapsho
 /// (`own`). We could only have been granted the lock if those older locks had been broken
 /// (force-released), so their holders must have restored them without knowing that. Holders of the
 /// same semaphore do not count as conflicting, because they can hold it together with us.
-bool are_from_broken_locks(const Record& record, const HeldEntry& own) {
+bool were_holders_force_released(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& entry) {
     return entry.fence && entry.fence < own.fence &&
@@ -187,7 +187,8 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
     step_ = Step::read;
     return;
   }
-  if (!are_entries_reclaimed(*record, record->entries.data() + record->entries.size(), snapshot))
+  if (!are_all_entries_reclaimed(*record, record->entries.data() + record->entries.size(),
+                                 snapshot))
     return back_off_for_blocking_entry();
 
   // All other entries were also restored by earlier holders. Add our entry if the lock has room for
@@ -196,7 +197,7 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
   const bool has_room = is_held_by_same_owner || record->has_room_for(entry.capacity);
   step_ = has_room ? Step::append_entry : Step::replace_record;
   replaced_record_cas_ = snapshot.lock->cas;
-  if (!has_room && !are_from_broken_locks(*record, own)) back_off_for_blocking_entry();
+  if (!has_room && !were_holders_force_released(*record, own)) back_off_for_blocking_entry();
 }
 
 /// Called when another client's entry prevents the lock from being restored. Backs off and reads
@@ -227,7 +228,7 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& snapshot,
     // or flush, or our lease has expired, after which new clients no longer wait for it.
     outcome_ = Outcome::lost;
   } else if (!own.record.holds(own.acquisition_id) ||
-             !are_entries_reclaimed(own.record, entry, snapshot)) {
+             !are_all_entries_reclaimed(own.record, entry, snapshot)) {
     back_off_for_blocking_entry();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
     step_ = Step::extend_item_expiry;

@@ -32,7 +32,7 @@ class LossSignal {
  private:
   mutable Mutex mutex_;
   std::optional<ProcessStopSource> stop_source_ MCL_GUARDED_BY(mutex_);
-  std::vector<std::stop_source> extra_sources_ MCL_GUARDED_BY(mutex_);
+  std::vector<std::stop_source> added_stop_sources_ MCL_GUARDED_BY(mutex_);
   bool has_fired_ MCL_GUARDED_BY(mutex_) = false;
 };
 

@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-thread_local const LossSignal* firing_signal = nullptr;
+thread_local const LossSignal* signal_firing_in_this_thread = nullptr;
 
 }  // namespace
 
@@ -35,7 +35,7 @@ void LossSignal::add(const std::stop_source& source) {
   {
     const MutexLock lock(mutex_);
     if (!has_fired_ && !(stop_source_ && stop_source_->source().stop_requested())) {
-      extra_sources_.push_back(source);
+      added_stop_sources_.push_back(source);
       return;
     }
   }
@@ -45,24 +45,27 @@ void LossSignal::add(const std::stop_source& source) {
 /// Works even when memory is exhausted, because a loss must always be reported.
 bool LossSignal::fire() {
   std::optional<std::stop_source> token_source;
-  std::vector<std::stop_source> extra_sources;
+  std::vector<std::stop_source> added_stop_sources;
   {
     const MutexLock lock(mutex_);
     if (std::exchange(has_fired_, true)) return false;
     if (stop_source_) token_source = stop_source_->source();
-    extra_sources.swap(extra_sources_);
+    added_stop_sources.swap(added_stop_sources_);
   }
-  invoke_callback(
-      [this, token_source = std::move(token_source), extra_sources = std::move(extra_sources)] {
-        const LossSignal* const outer_signal = std::exchange(firing_signal, this);
-        if (token_source) std::stop_source(*token_source).request_stop();
-        for (const std::stop_source& source : extra_sources)
-          std::stop_source(source).request_stop();
-        firing_signal = outer_signal;
-      });
+  invoke_callback([this, token_source = std::move(token_source),
+                   added_stop_sources = std::move(added_stop_sources)] {
+    const LossSignal* const previous_firing_signal =
+        std::exchange(signal_firing_in_this_thread, this);
+    if (token_source) std::stop_source(*token_source).request_stop();
+    for (const std::stop_source& source : added_stop_sources)
+      std::stop_source(source).request_stop();
+    signal_firing_in_this_thread = previous_firing_signal;
+  });
   return true;
 }
 
-bool LossSignal::is_in_stop_callback() const noexcept { return firing_signal == this; }
+bool LossSignal::is_in_stop_callback() const noexcept {
+  return signal_firing_in_this_thread == this;
+}
 
 }  // namespace memcachedlock::detail

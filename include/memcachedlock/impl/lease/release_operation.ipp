@@ -34,13 +34,15 @@ Release ReleaseOperation::finish() noexcept {
   for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {
     ReplicaOutcomes outcomes;
     for (const ReleaseCall& call : replicas) outcomes[call.rank] = call.outcome;
-    const bool has_quorum = options_.await != Await::never &&
-                            std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
-                                                   lease.spec().quorum_size());
+    const bool was_released_at_quorum =
+        options_.await != Await::never &&
+        std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
+                               lease.spec().quorum_size());
     for (const ReleaseCall& call : replicas) {
       // Once a majority of the servers has confirmed the release, that majority keeps the key
       // locked for the minimum lock time (`at_least`). An unresponsive server need not do so too.
-      if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
+      if (was_released_at_quorum && call.outcome == Release::unavailable)
+        call.replica->waive_at_least();
     }
     // If an observer callback called fork() during the release, the child process must not modify
     // its parent's lease, so it only returns the outcome known so far.
@@ -65,9 +67,9 @@ Release release(KeyLeases leases, ReleaseOptions options) noexcept {
     return operation.finish();
   } catch (const std::bad_alloc&) {
     assert(leases.size() > 1);
-    const auto half = leases.size() / 2;
-    const Release first_half_outcome = release(leases.first(half), options);
-    return worse_outcome(first_half_outcome, release(leases.subspan(half), options));
+    const auto half_count = leases.size() / 2;
+    const Release first_half_outcome = release(leases.first(half_count), options);
+    return worse_outcome(first_half_outcome, release(leases.subspan(half_count), options));
   }
 }
 

@@ -26,7 +26,7 @@ enum class RenewalOutcome {
   /// memcached stored the renewal, but the holder may not rely on it, typically because the server
   /// list is changing and the key must also be held at another server. The previous lease remains
   /// valid.
-  server_check_failed
+  placement_check_failed
 };
 
 /// A renewal in progress, and its outcome.
@@ -35,16 +35,16 @@ struct Renewal {
   LeaseRenewal requests;
   /// Empty if every attempt conflicted with another writer.
   std::optional<RenewalOutcome> outcome = {};
-  /// If the outcome is `server_check_failed`, the additional server at which the key must be
+  /// If the outcome is `placement_check_failed`, the additional server at which the key must be
   /// acquired because the server list is changing.
   Server* server_without_entry = nullptr;
-  /// For `server_check_failed`: the reason why the lease can't be renewed.
+  /// For `placement_check_failed`: the reason why the lease can't be renewed.
   std::string error = {};
   /// Whether `error` came from a ServersDiffer exception.
   bool is_server_list_mismatch = false;
   /// Set if memcached stored the renewal in an item whose TTL ends before the new lease does. The
   /// lease is then valid until this time. Used only if `outcome` is empty.
-  Clock::time_point partial_renewal_end = {};
+  Clock::time_point ttl_limited_lease_end = {};
 
   /// Returns the error message for a renewal whose writes all conflicted with other clients.
   [[nodiscard]] std::string conflict_message() const;
@@ -70,9 +70,9 @@ class RenewedEntry final : public Scheduler::Task {
     /// metadata of the renewal's server. Drops the entries at servers that are no longer required.
     virtual bool reconcile_placement(Renewal& renewal,
                                      const std::optional<VersionedMetadata>& server_metadata) = 0;
-    /// Starts a background task that removes the cause of a `server_check_failed` outcome, usually
-    /// by acquiring the key at a second server. Returns the error message of the previous repair
-    /// task, if it failed.
+    /// Starts a background task that removes the cause of a `placement_check_failed` outcome,
+    /// usually by acquiring the key at a second server. Returns the error message of the previous
+    /// repair task, if it failed.
     virtual std::string repair_placement_async(const Renewal& renewal) = 0;
     /// Returns the oldest entry that has not been dropped, or null if there is none.
     [[nodiscard]] virtual const RenewedEntry* oldest_needed_entry() const noexcept = 0;
@@ -95,7 +95,7 @@ class RenewedEntry final : public Scheduler::Task {
 
   /// Returns the next entry in the lease's linked list, including dropped entries, or null at the
   /// end.
-  [[nodiscard]] RenewedEntry* next() const noexcept { return next_for_readers_.load(); }
+  [[nodiscard]] RenewedEntry* next() const noexcept { return next_for_lock_free_reads_.load(); }
   void append(std::unique_ptr<RenewedEntry> next) noexcept;
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept {
     return lease_.renewal_policy();
@@ -119,7 +119,7 @@ class RenewedEntry final : public Scheduler::Task {
       MCL_NO_ANALYSIS;
   /// Sets the time of the next renewal or retry, or marks the lease as lost. Unlocks the mutex that
   /// begin_renewal_if_due() locked.
-  void finish_renewal(BackgroundRenewal& attempt, Clock::time_point started);
+  void finish_renewal(BackgroundRenewal& attempt, Clock::time_point batch_began_at);
   std::optional<Scheduler::Times> report_renewal(const BackgroundRenewal& attempt);
   /// Stops background renewal if the lease does not need it, or has already been renewed as far as
   /// RenewalPolicy::limit() allows. Returns whether renewal is stopped.
@@ -131,16 +131,16 @@ class RenewedEntry final : public Scheduler::Task {
 
   KeyLease& lease_;
   LeaseEntries& lease_entries_;
-  std::atomic<bool> is_renewing_{false};
-  std::atomic<bool> was_scheduled_{false};
-  Clock::time_point next_renewal_ MCL_GUARDED_BY(held_entry.mutex){};
+  std::atomic<bool> is_renewal_enabled_{false};
+  std::atomic<bool> was_ever_scheduled_{false};
+  Clock::time_point next_renewal_at_ MCL_GUARDED_BY(held_entry.mutex){};
   // The memcached item's CAS id when a renewal last failed to write it, and the delay before the
   // next retry. A successful renewal resets the delay to 0.
-  std::uint64_t conflict_cas_ MCL_GUARDED_BY(held_entry.mutex) = 0;
+  std::uint64_t cas_id_at_last_conflict_ MCL_GUARDED_BY(held_entry.mutex) = 0;
   std::chrono::milliseconds conflict_backoff_ MCL_GUARDED_BY(held_entry.mutex){0};
   std::string last_error_ MCL_GUARDED_BY(held_entry.mutex);
   std::unique_ptr<RenewedEntry> next_;
-  std::atomic<RenewedEntry*> next_for_readers_{nullptr};
+  std::atomic<RenewedEntry*> next_for_lock_free_reads_{nullptr};
 };
 
 }  // namespace memcachedlock::detail

@@ -33,8 +33,8 @@ constexpr milliseconds grant_confirmation_delay{50};
 
 /// Rewrites the first record in the responses that has accumulated too many obsolete log
 /// operations. Handles only one record, because other renewals are blocked in the meantime.
-void compact_one_log(Server& server, std::span<const Server::Write> requests,
-                     std::span<const Snapshot> snapshots, milliseconds timeout) {
+void compact_first_oversized_record(Server& server, std::span<const Server::Write> requests,
+                                    std::span<const Snapshot> snapshots, milliseconds timeout) {
   for (std::size_t index = 0; index < snapshots.size(); ++index) {
     if (should_compact(snapshots[index].lock))
       return (void)compact_log(server, *requests[index].key, *snapshots[index].lock, timeout);
@@ -42,16 +42,16 @@ void compact_one_log(Server& server, std::span<const Server::Write> requests,
 }
 
 /// Restores the locks that the server lost in a restart or flush.
-void restore_erased_locks(const std::vector<Renewal*>& erased_renewals, milliseconds timeout) {
+void reclaim_erased_locks(const std::vector<Renewal*>& renewals_to_reclaim, milliseconds timeout) {
   std::vector<LockReclaim> reclaims;
-  reclaims.reserve(erased_renewals.size());
-  for (Renewal* renewal : erased_renewals) reclaims.emplace_back(renewal->entry->held_entry);
-  erased_renewals.front()->entry->restart_watch.probe_server_now();
+  reclaims.reserve(renewals_to_reclaim.size());
+  for (Renewal* renewal : renewals_to_reclaim) reclaims.emplace_back(renewal->entry->held_entry);
+  renewals_to_reclaim.front()->entry->restart_watch.probe_server_now();
   for_each_chunk(reclaims, LockReclaim::max_batch_size,
                  [&](auto chunk) { LockReclaim::run(chunk, timeout); });
-  for (std::size_t index = 0; index < erased_renewals.size(); ++index) {
+  for (std::size_t index = 0; index < renewals_to_reclaim.size(); ++index) {
     if (reclaims[index].outcome() == LockReclaim::Outcome::lost)
-      erased_renewals[index]->outcome = RenewalOutcome::lost;
+      renewals_to_reclaim[index]->outcome = RenewalOutcome::lost;
   }
 }
 
@@ -76,7 +76,7 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds tim
     std::vector<Snapshot> snapshots = server.write_and_read_all(requests, timeout);
     parse_hot_key_logs(requests, snapshots);
 
-    std::vector<Renewal*> erased_renewals;
+    std::vector<Renewal*> renewals_to_reclaim;
     for (std::size_t index = 0; index < pending.size(); ++index) {
       Renewal& renewal = *pending[index];
       const auto verdict = renewal.requests.evaluate(sent_at, snapshots[index]);
@@ -85,28 +85,29 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds tim
         continue;
       }
       if (verdict == LeaseRenewal::Verdict::erased_by_restart) {
-        erased_renewals.push_back(&renewal);
+        renewals_to_reclaim.push_back(&renewal);
         continue;
       }
 
       // A write counts only if the key is held at each server that the server list now requires.
       const bool is_write_visible = verdict == LeaseRenewal::Verdict::applied;
-      const bool is_partial = renewal.requests.partial_renewal_end() != Clock::time_point{};
+      const bool is_limited_by_item_ttl =
+          renewal.requests.ttl_limited_lease_end() != Clock::time_point{};
       const bool is_held_at_required_servers =
-          (is_write_visible || is_partial) &&
+          (is_write_visible || is_limited_by_item_ttl) &&
           renewal.entry->lease_entries().reconcile_placement(renewal, snapshots[index].metadata);
-      renewal.partial_renewal_end = is_held_at_required_servers
-                                        ? renewal.requests.partial_renewal_end()
-                                        : Clock::time_point{};
+      renewal.ttl_limited_lease_end = is_held_at_required_servers
+                                          ? renewal.requests.ttl_limited_lease_end()
+                                          : Clock::time_point{};
       if (!is_write_visible) continue;
-      renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::server_check_failed
+      renewal.outcome = !is_held_at_required_servers ? RenewalOutcome::placement_check_failed
                         : renewal.requests.start_new_lease(renewal.entry->renewal_policy())
                             ? RenewalOutcome::done
                             : RenewalOutcome::lost;
     }
 
-    if (!erased_renewals.empty()) restore_erased_locks(erased_renewals, timeout);
-    compact_one_log(server, requests, snapshots, timeout / 2);
+    if (!renewals_to_reclaim.empty()) reclaim_erased_locks(renewals_to_reclaim, timeout);
+    compact_first_oversized_record(server, requests, snapshots, timeout / 2);
     std::erase_if(pending, [](const Renewal* renewal) { return renewal->outcome.has_value(); });
   }
 }
@@ -117,7 +118,7 @@ struct RenewedEntry::BackgroundRenewal {
   std::size_t index = 0;
   // Whether to report an `extended` event to the observer. False for a renewal that only
   // confirms a grant or lengthens a short initial lease.
-  bool should_report_extended = false;
+  bool should_emit_extended_event = false;
   // For a failed renewal, tells the two causes apart: true if the server responded but did not
   // apply the write, and false if the request itself failed.
   bool did_server_respond = false;
@@ -132,51 +133,51 @@ void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
   // A link is set only once, because other threads traverse the list without a mutex.
   assert(next && !next_);
   next_ = std::move(next);
-  next_for_readers_.store(next_.get());
+  next_for_lock_free_reads_.store(next_.get());
 }
 
 void RenewedEntry::start() {
   // Check the flag before locking the entry's mutex, which a renewal in progress holds until the
   // server responds or the request times out.
-  if (is_renewing_.load()) return;
+  if (is_renewal_enabled_.load()) return;
   Scheduler::Times times{};
   {
     const MutexLock lock(held_entry.mutex);
-    if (is_renewing_.exchange(true)) return;
+    if (is_renewal_enabled_.exchange(true)) return;
     const auto now = Clock::now();
     auto renewal_delay = (held_entry.until.load() - now) / 3;
     if (!held_entry.confirmed)
       renewal_delay = std::min<Clock::duration>(renewal_delay, grant_confirmation_delay);
-    next_renewal_ = now + renewal_delay;
+    next_renewal_at_ = now + renewal_delay;
     times = next_renewal_window();
   }
-  was_scheduled_.store(true);
+  was_ever_scheduled_.store(true);
   held_entry.lock.server().renewal_scheduler().schedule(task(), times);
 }
 
 void RenewedEntry::stop() noexcept {
-  is_renewing_.store(false);
+  is_renewal_enabled_.store(false);
   if (lease_.is_inherited()) return;
-  if (was_scheduled_.load()) held_entry.lock.server().renewal_scheduler().cancel(task());
+  if (was_ever_scheduled_.load()) held_entry.lock.server().renewal_scheduler().cancel(task());
 }
 
-/// Checks the renewal deadline (RenewalPolicy::limit()) again after clearing `is_renewing_`, to
-/// close a race. Another thread may have just postponed the deadline and called start(), which does
-/// nothing while `is_renewing_` is set. Without the second check, renewal would stop although it
-/// should continue.
+/// Checks the renewal deadline (RenewalPolicy::limit()) again after clearing `is_renewal_enabled_`,
+/// to close a race. Another thread may have just postponed the deadline and called start(), which
+/// does nothing while `is_renewal_enabled_` is set. Without the second check, renewal would stop
+/// although it should continue.
 bool RenewedEntry::stop_renewing_if_at_limit() {
   const auto is_renewable = [this] {
     return renewal_policy().needs_renewals() && held_entry.until.load() < renewal_policy().limit();
   };
   if (is_renewable()) return false;
-  if (!is_renewing_.exchange(false) || !is_renewable()) return true;
-  is_renewing_.store(true);
+  if (!is_renewal_enabled_.exchange(false) || !is_renewable()) return true;
+  is_renewal_enabled_.store(true);
   return false;
 }
 
 Scheduler::Times RenewedEntry::next_renewal_window() const {
   const auto deadline = lease_.loss_deadline();
-  return {std::min(next_renewal_, deadline), deadline};
+  return {std::min(next_renewal_at_, deadline), deadline};
 }
 
 /// Returns the fraction of a batch that this entry takes up. While a batch is being renewed, all
@@ -204,21 +205,21 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
   renewals.reserve(batch.size());
   std::vector<Renewal*> pending;
   pending.reserve(batch.size());
-  const auto started = Clock::now();
+  const auto batch_began_at = Clock::now();
   for (std::size_t index = 0; index < batch.size(); ++index) {
-    next_run[index] =
-        static_cast<RenewedEntry&>(*batch[index]).begin_renewal_if_due(started, index, renewals);
+    next_run[index] = static_cast<RenewedEntry&>(*batch[index])
+                          .begin_renewal_if_due(batch_began_at, index, renewals);
   }
 
   // A response helps a lease only if it arrives before the lease is declared lost, and before the
   // renewed lease would itself expire. Use the longest such time in the batch as the request
   // timeout, so that one nearly expired lease does not abort the request for all the others.
-  milliseconds useful_timeout{0};
+  milliseconds longest_useful_timeout{0};
   for (BackgroundRenewal& attempt : renewals) {
-    const auto until_deadline =
-        std::chrono::ceil<milliseconds>(attempt.renewal.entry->lease_.loss_deadline() - started);
-    useful_timeout =
-        std::max(useful_timeout, std::min(until_deadline, attempt.renewal.requests.lease()));
+    const auto time_until_loss = std::chrono::ceil<milliseconds>(
+        attempt.renewal.entry->lease_.loss_deadline() - batch_began_at);
+    longest_useful_timeout = std::max(longest_useful_timeout,
+                                      std::min(time_until_loss, attempt.renewal.requests.lease()));
     pending.push_back(&attempt.renewal);
   }
 
@@ -233,7 +234,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
     constexpr int max_round_trips = 4;
     if (!pending.empty()) held_entry.lock.server().prefer_open_connection();
     renew_in_shared_round_trips(std::move(pending),
-                                std::max(std::min(timeout, useful_timeout), min_timeout),
+                                std::max(std::min(timeout, longest_useful_timeout), min_timeout),
                                 max_round_trips);
   } catch (const std::exception& error) {
     // Catch std::bad_alloc too, because finish_renewal() must still unlock the entries.
@@ -245,7 +246,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
       attempt.error = text_or_out_of_memory(
           [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });
     }
-    attempt.renewal.entry->finish_renewal(attempt, started);
+    attempt.renewal.entry->finish_renewal(attempt, batch_began_at);
   }
   // Events are reported when all entries are unlocked, because an observer may release one of them.
   for (const BackgroundRenewal& attempt : renewals)
@@ -258,9 +259,10 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
   if (now >= lease_.loss_deadline()) {
     // It is too late to renew. The watchdog task will declare the lease lost, unless the
     // application extends it first.
-    is_renewing_.store(false);
-    // Check again, because extend() may have moved the deadline before `is_renewing_` was cleared.
-    if (now >= lease_.loss_deadline() || is_renewing_.exchange(true)) return std::nullopt;
+    is_renewal_enabled_.store(false);
+    // Check again, because extend() may have moved the deadline before `is_renewal_enabled_` was
+    // cleared.
+    if (now >= lease_.loss_deadline() || is_renewal_enabled_.exchange(true)) return std::nullopt;
   }
 
   // This thread already holds other entries' mutexes in arbitrary order, so blocking could
@@ -269,48 +271,48 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
     return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
   // An explicit extension may already have renewed the lease as far as the policy allows.
   if (held_entry.confirmed) (void)stop_renewing_if_at_limit();
-  const auto renewal_deadline = renewal_policy().limit();
+  const auto renewal_limit = renewal_policy().limit();
   const bool needs_renewals = renewal_policy().needs_renewals();
 
   std::optional<Scheduler::Times> next_run;
-  if (lease_.state() == KeyLease::State::held && is_renewing_.load()) {
-    const auto pause_end = held_entry.lock.server().health().paused_until();
-    if (now >= next_renewal_ && now >= pause_end) {
+  if (lease_.state() == KeyLease::State::held && is_renewal_enabled_.load()) {
+    const auto server_backoff_end = held_entry.lock.server().health().paused_until();
+    if (now >= next_renewal_at_ && now >= server_backoff_end) {
       // Do not renew past the renewal limit (such as the end of `max_hold`), or a hung holder would
       // keep the key for longer than allowed.
       auto lease = lease_.next_lease_length();
       if (needs_renewals)
-        lease = std::min(lease, std::chrono::ceil<milliseconds>(renewal_deadline - now));
-      renewals.push_back(
-          {.renewal = {this, LeaseRenewal(held_entry, lease, RenewalKind::lease)},
-           .index = index,
-           .should_report_extended = held_entry.confirmed && renewal_policy().has_auto_renewal()});
+        lease = std::min(lease, std::chrono::ceil<milliseconds>(renewal_limit - now));
+      renewals.push_back({.renewal = {this, LeaseRenewal(held_entry, lease, RenewalKind::lease)},
+                          .index = index,
+                          .should_emit_extended_event =
+                              held_entry.confirmed && renewal_policy().has_auto_renewal()});
       return std::nullopt;
     }
-    if (now >= next_renewal_) next_renewal_ = pause_end;
+    if (now >= next_renewal_at_) next_renewal_at_ = server_backoff_end;
     next_run = next_renewal_window();
   }
   held_entry.mutex.unlock();
   return next_run;
 }
 
-void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point started) {
+void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point batch_began_at) {
   held_entry.mutex.assert_held();
   const Renewal& renewal = attempt.renewal;
   const milliseconds lease = held_entry.lease.load();
   if (renewal.outcome == RenewalOutcome::lost && held_entry.is_needed.load()) lease_.mark_lost();
 
-  if (renewal.outcome == RenewalOutcome::server_check_failed) {
+  if (renewal.outcome == RenewalOutcome::placement_check_failed) {
     attempt.error = text_or_out_of_memory([&] {
       return renewal.error.empty() ? lease_entries_.repair_placement_async(renewal) : renewal.error;
     });
     attempt.should_report_error = last_error_ != attempt.error;
     last_error_ = text_or_out_of_memory([&] { return attempt.error; });
     constexpr milliseconds min_retry_delay{20};
-    next_renewal_ = Clock::now() + std::clamp(lease / 50, min_retry_delay, milliseconds(500));
-    attempt.should_report_extended = false;
+    next_renewal_at_ = Clock::now() + std::clamp(lease / 50, min_retry_delay, milliseconds(500));
+    attempt.should_emit_extended_event = false;
   } else if (attempt.error.empty()) {
-    next_renewal_ = started + lease / 3;
+    next_renewal_at_ = batch_began_at + lease / 3;
     conflict_backoff_ = {};
   } else {
     // The previous lease is still valid, so retry at shorter intervals than usual.
@@ -320,26 +322,26 @@ void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point 
     if (attempt.did_server_respond) {
       // If memcached stored the renewal but the item's TTL is too short for the whole new lease,
       // the lease is at least valid until the item expires.
-      if (renewal.partial_renewal_end > held_entry.until.load())
-        held_entry.until.store(renewal.partial_renewal_end);
+      if (renewal.ttl_limited_lease_end > held_entry.until.load())
+        held_entry.until.store(renewal.ttl_limited_lease_end);
       attempt.should_report_error = conflict_backoff_.count() == 0;
       // If the CAS id has changed, another client wrote first, so retry soon. Otherwise the server
       // is rejecting writes, for example because its memory is full, so back off exponentially.
       const bool has_competing_write =
-          std::exchange(conflict_cas_, held_entry.cas.id) != held_entry.cas.id;
+          std::exchange(cas_id_at_last_conflict_, held_entry.cas.id) != held_entry.cas.id;
       conflict_backoff_ =
           has_competing_write ? min_backoff : std::min(2 * conflict_backoff_, max_backoff);
-      next_renewal_ = Clock::now() + conflict_backoff_;
+      next_renewal_at_ = Clock::now() + conflict_backoff_;
     } else {
       held_entry.lock.server().health().pause_until(Clock::now() +
                                                     std::min(retry_backoff, lease / 20));
-      next_renewal_ = started + max_backoff;
+      next_renewal_at_ = batch_began_at + max_backoff;
     }
   }
 
   attempt.next_run = next_renewal_window();
   const bool must_retry =
-      !attempt.error.empty() || renewal.outcome == RenewalOutcome::server_check_failed;
+      !attempt.error.empty() || renewal.outcome == RenewalOutcome::placement_check_failed;
   if (!must_retry && stop_renewing_if_at_limit()) attempt.next_run.reset();
   held_entry.mutex.unlock();
 }
@@ -357,7 +359,7 @@ std::optional<Scheduler::Times> RenewedEntry::report_renewal(const BackgroundRen
   }
   lease_.announce_if_lost();
   if (lease_.state() != KeyLease::State::held) return std::nullopt;
-  if (attempt.error.empty() && attempt.should_report_extended &&
+  if (attempt.error.empty() && attempt.should_emit_extended_event &&
       lease_entries_.oldest_needed_entry() == this) {
     event.kind = EventKind::extended;
     lease_.notify(lease_.routed_lock(), event);

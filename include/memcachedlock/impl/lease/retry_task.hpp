@@ -16,40 +16,41 @@ namespace memcachedlock::detail {
 /// second, which is long enough for memcached to restart.
 class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
-  /// Makes one attempt, and returns true if no retry is needed. `has_time` is false when the time
-  /// allowed at process exit has run out. The attempt must then return true without sending a
-  /// request.
-  using Attempt = std::function<bool(bool has_time)>;
+  /// Makes one attempt, and returns true if no retry is needed. `is_within_exit_deadline` is false
+  /// when the time allowed at process exit has run out. The attempt must then return true without
+  /// sending a request.
+  using Attempt = std::function<bool(bool is_within_exit_deadline)>;
 
   RetryTask(ServerAddress server, Attempt attempt)
       : server_(std::move(server)), attempt_(std::move(attempt)) {}
 
   /// Schedules the first attempt after a short delay. Throws if no thread can be started.
-  void start_in(Scheduler& scheduler) {
+  void schedule_on(Scheduler& scheduler) {
     if (!scheduler.schedule(shared_from_this(), Scheduler::Times::at(next_attempt_at_))) on_stop();
   }
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-    if (make_attempt(/*has_time=*/true)) return std::nullopt;
+    if (make_attempt(/*is_within_exit_deadline=*/true)) return std::nullopt;
     return Scheduler::Times::at(next_attempt_at_);
   }
 
   void on_stop() override {
     static const auto exit_began_at = Clock::now();
-    const auto has_time = [&] {
-      const auto waited = Clock::now() - exit_began_at;
-      if (waited < std::chrono::seconds(1)) return true;
-      return waited < std::chrono::minutes(1) && !refuses_connections(server_, retry_interval);
+    const auto is_within_exit_deadline = [&] {
+      const auto time_since_exit_began = Clock::now() - exit_began_at;
+      if (time_since_exit_began < std::chrono::seconds(1)) return true;
+      return time_since_exit_began < std::chrono::minutes(1) &&
+             !refuses_connections(server_, retry_interval);
     };
-    while (!make_attempt(has_time())) std::this_thread::sleep_for(retry_interval);
+    while (!make_attempt(is_within_exit_deadline())) std::this_thread::sleep_for(retry_interval);
   }
 
  private:
   static constexpr std::chrono::milliseconds retry_interval{250};
 
-  bool make_attempt(bool has_time) {
+  bool make_attempt(bool is_within_exit_deadline) {
     const FailFastScope scope(next_attempt_at_);
-    const bool is_done = attempt_(has_time);
+    const bool is_done = attempt_(is_within_exit_deadline);
     next_attempt_at_ = Clock::now() + retry_interval;
     return is_done;
   }

@@ -41,21 +41,21 @@ class ServerBatches {
     const NoCancellation no_cancellation;
     while (!unsent_calls_.empty()) {
       const std::size_t rank = unsent_calls_.front().rank;
-      const auto first_batch = take_batch();
+      const auto first_batch_of_rank = take_batch();
       if (unsent_calls_.empty() || unsent_calls_.front().rank != rank) {
-        send_batch(first_batch);
+        send_batch(first_batch_of_rank);
         continue;
       }
-      const auto unsent_after_first = unsent_calls_;
+      const auto calls_after_first_batch = unsent_calls_;
       try {
-        std::vector batches{first_batch};
+        std::vector batches{first_batch_of_rank};
         while (!unsent_calls_.empty() && unsent_calls_.front().rank == rank)
           batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
-        unsent_calls_ = unsent_after_first;
-        send_batch(first_batch);
+        unsent_calls_ = calls_after_first_batch;
+        send_batch(first_batch_of_rank);
       }
     }
   }
@@ -76,7 +76,7 @@ class ServerBatches {
   template <class F>
   ServerBatches(KeyLeases leases, const F& replicas_of)
       : leases_(leases.size()),
-        calls_(leases.size() * (has_majority_lock(leases) ? max_replicas : 1)) {
+        call_storage_(leases.size() * (has_majority_lock(leases) ? max_replicas : 1)) {
     std::size_t call_count = 0;
     for (std::size_t key_index = 0; key_index < leases.size(); ++key_index) {
       leases_[key_index] = leases[key_index];
@@ -84,12 +84,12 @@ class ServerBatches {
       Replicas replicas = replicas_of(*leases[key_index]);
       for (std::size_t rank = 0; rank < max_replicas; ++rank) {
         if (replicas[rank])
-          static_cast<ReplicaCall&>(calls_[call_count++]) = {std::move(replicas[rank]), key_index,
-                                                             rank};
+          static_cast<ReplicaCall&>(call_storage_[call_count++]) = {std::move(replicas[rank]),
+                                                                    key_index, rank};
       }
     }
-    active_calls_ = unsent_calls_ = std::span(calls_).first(call_count);
-    std::ranges::sort(active_calls_, [](const Call& left, const Call& right) {
+    calls_ = unsent_calls_ = std::span(call_storage_).first(call_count);
+    std::ranges::sort(calls_, [](const Call& left, const Call& right) {
       return std::tie(right.rank, server_of(left).name(), left.key_index) <
              std::tie(left.rank, server_of(right).name(), right.key_index);
     });
@@ -99,18 +99,18 @@ class ServerBatches {
   /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;
 
-  [[nodiscard]] std::span<Call> calls() noexcept { return active_calls_; }
+  [[nodiscard]] std::span<Call> calls() noexcept { return calls_; }
 
   /// Calls `evaluate` with each lease and the calls of its replicas. REQUIRES: all batches were
   /// sent.
   template <class F>
   void for_each_key(const F& evaluate) {
     assert(unsent_calls_.empty());
-    std::ranges::sort(active_calls_, {}, &Call::key_index);
-    auto next_call = active_calls_.begin();
+    std::ranges::sort(calls_, {}, &Call::key_index);
+    auto next_call = calls_.begin();
     for (std::size_t key_index = 0; key_index < leases_.size(); ++key_index) {
       const auto first = next_call;
-      while (next_call != active_calls_.end() && next_call->key_index == key_index) ++next_call;
+      while (next_call != calls_.end() && next_call->key_index == key_index) ++next_call;
       if (leases_[key_index])
         evaluate(*leases_[key_index], std::span<const Call>(first, next_call));
     }
@@ -149,8 +149,8 @@ class ServerBatches {
   }
 
   SmallArray<std::shared_ptr<KeyLease>> leases_;
-  SmallArray<Call, max_replicas> calls_;
-  std::span<Call> active_calls_;
+  SmallArray<Call, max_replicas> call_storage_;
+  std::span<Call> calls_;
   std::span<Call> unsent_calls_;
 };
 

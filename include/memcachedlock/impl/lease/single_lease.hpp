@@ -142,10 +142,10 @@ class SingleLease final : public KeyLease {
   static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
 
-  void stop_holding(ReleaseCall& call, ReleaseOptions options);
+  void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
   static void reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept;
   static void retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept;
-  [[nodiscard]] bool needs_reservation() const;
+  [[nodiscard]] bool needs_min_lock_time_reservation() const;
   void warn_of_unmet_min_lock_time() const noexcept;
   static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);

@@ -1,6 +1,6 @@
 // Manages a held key from its grant to its release (PROTOCOL.md, "Extend and release").
 //
-// release() receives the keys at one server, usually just one. stop_holding() ends the lease
+// release() receives the keys at one server, usually just one. end_lease_locally() ends the lease
 // locally. remove_or_hand_over() then passes the lock to a waiting thread, or has the HeldEntry
 // remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 //
@@ -70,7 +70,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
 
-  for (ReleaseCall& call : calls) call.replica->stop_holding(call, options);
+  for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
 
   // The next two calls set the outcome of each key that they handle, and the loop releases the rest
   // one by one. Batching starts at three keys, because releasing two individually is just as fast
@@ -87,7 +87,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 
 /// Ends the lease locally before any request is sent, so that no new renewal can start. A renewal
 /// after the release would report a false loss, or would restore the released lock after a restart.
-void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
+void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_lease_valid = is_held();
   const bool has_min_lock_time = options.honor_at_least && spec().options.at_least.count() > 0;
@@ -119,8 +119,9 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
     HeldEntry& held_entry = first_entry();
     const MutexLock entry_lock(held_entry.mutex);
     call.is_handed_over = hand_over(held_entry, renewal_policy(), cohort_);
-    const bool may_skip_response = !call.is_handed_over && await == Await::if_contended;
-    const bool was_release_sent = may_skip_response && held_entry.try_release_without_waiting();
+    const bool may_release_without_waiting = !call.is_handed_over && await == Await::if_contended;
+    const bool was_release_sent =
+        may_release_without_waiting && held_entry.try_release_without_waiting();
     if (call.is_handed_over || was_release_sent) {
       call.outcome = Release::released;
       return;
@@ -342,14 +343,14 @@ void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexce
   }
   if (renewals.empty()) return;
 
-  const auto began = Clock::now();
+  const auto reservation_began_at = Clock::now();
   renew(renewals, RenewalKind::reservation);
   for (const RenewalCall& renewal : renewals) {
     try {
       if (renewal.error) std::rethrow_exception(renewal.error);
       // If the response took longer than the reservation lasts, a missing entry does not prove that
       // the lock was lost, because the reservation may simply have expired.
-      if (!renewal.was_renewed && Clock::now() - began >= renewal.length)
+      if (!renewal.was_renewed && Clock::now() - reservation_began_at >= renewal.length)
         throw Unavailable("no response within the minimum lock time");
       calls[renewal.key_index].outcome = renewal.was_renewed ? Release::released : Release::lost;
     } catch (const std::exception& error) {
@@ -360,7 +361,7 @@ void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexce
 
 /// Returns whether the key must stay locked for the minimum lock time (LockOptions::at_least), but
 /// its entry in memcached would expire before then.
-bool SingleLease::needs_reservation() const {
+bool SingleLease::needs_min_lock_time_reservation() const {
   return is_kept_for_min_lock_time_.load() && state() == State::reserved &&
          valid_until() < at_least_end();
 }
@@ -368,22 +369,25 @@ bool SingleLease::needs_reservation() const {
 /// If the request that reserves a key for its minimum lock time got no response, retries it in the
 /// background until the key's lease expires.
 void SingleLease::retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept {
-  const auto has_failed = [](const ReleaseCall& call) {
-    return call.outcome == Release::unavailable && call.replica->needs_reservation();
+  const auto has_reservation_failed = [](const ReleaseCall& call) {
+    return call.outcome == Release::unavailable && call.replica->needs_min_lock_time_reservation();
   };
   try {
-    std::vector<ReleaseCall> failed;
-    std::ranges::copy_if(calls, std::back_inserter(failed), has_failed);
-    if (failed.empty()) return;
+    std::vector<ReleaseCall> failed_calls;
+    std::ranges::copy_if(calls, std::back_inserter(failed_calls), has_reservation_failed);
+    if (failed_calls.empty()) return;
 
     Server& server = calls.front().replica->routed_lock().server();
     const auto task = std::make_shared<RetryTask>(
-        server.address(), [pending = std::move(failed)](bool has_time) mutable {
+        server.address(),
+        [pending = std::move(failed_calls)](bool is_within_exit_deadline) mutable {
           const EventBuffer buffer;
-          std::erase_if(pending,
-                        [](const ReleaseCall& call) { return !call.replica->needs_reservation(); });
+          std::erase_if(pending, [](const ReleaseCall& call) {
+            return !call.replica->needs_min_lock_time_reservation();
+          });
           for (ReleaseCall& call : pending)
-            call.should_stay_reserved = has_time && Clock::now() < call.replica->valid_until();
+            call.should_stay_reserved =
+                is_within_exit_deadline && Clock::now() < call.replica->valid_until();
           reserve_for_min_lock_time(pending);
           std::erase_if(pending, [](const ReleaseCall& call) {
             if (call.should_stay_reserved && call.outcome == Release::unavailable) return false;
@@ -392,10 +396,10 @@ void SingleLease::retry_failed_reservations(std::span<const ReleaseCall> calls) 
           });
           return pending.empty();
         });
-    task->start_in(server.acquire_scheduler());
+    task->schedule_on(server.acquire_scheduler());
   } catch (const std::exception&) {  // Out of threads or memory.
     for (const ReleaseCall& call : calls) {
-      if (has_failed(call)) call.replica->warn_of_unmet_min_lock_time();
+      if (has_reservation_failed(call)) call.replica->warn_of_unmet_min_lock_time();
     }
   }
 }
@@ -588,9 +592,9 @@ void SingleLease::ReservationTimer::on_stop() {
       !lease_.mutex_.try_lock())
     return;
   State reserved = State::reserved;
-  const bool has_ended = lease_.state_.compare_exchange_strong(reserved, State::ended);
+  const bool did_end_reservation = lease_.state_.compare_exchange_strong(reserved, State::ended);
   lease_.mutex_.unlock();
-  if (!has_ended) return;
+  if (!did_end_reservation) return;
   lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
     remove_entry_at_exit(renewed_entry.held_entry.lock, renewed_entry.held_entry.acquisition_id);
   });

@@ -40,12 +40,12 @@ class MajorityAcquire final : public KeyAcquire {
     Ranks released_ranks = {};
     /// Whether the round is trying to get the released replicas (`released_ranks`) back, without
     /// waiting for them.
-    bool is_reacquiring = false;
-    bool has_waited = false;
-    std::size_t unavailable_count = 0;
+    bool is_reacquiring_released_ranks = false;
+    bool has_waited_for_holder = false;
+    std::size_t unavailable_server_count = 0;
     /// The earliest time at which a server that was recently restarted, or is down, is worth
     /// another attempt.
-    Clock::time_point retry_server_at = Clock::time_point::max();
+    Clock::time_point earliest_server_retry_at = Clock::time_point::max();
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -75,7 +75,7 @@ class MajorityAcquire final : public KeyAcquire {
   std::optional<SingleAcquire> replica_acquire_;
   std::size_t rank_ = 0;
   Clock::time_point replica_acquire_began_at_{};
-  bool is_first_step_ = false;
+  bool is_first_replica_step_ = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -98,11 +98,12 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
   } catch (const Error& error) {
     if (!is_outage(error) || !replica_acquire_) throw;
     end_replica_acquire();
-    if (++round_->unavailable_count <= max_replicas - spec().quorum_size())
+    if (++round_->unavailable_server_count <= max_replicas - spec().quorum_size())
       return begin_next_replica();
-    if (wait().has_deadline_passed() || !(round_->has_waited || spec().retries(error))) throw;
+    if (wait().has_deadline_passed() || !(round_->has_waited_for_holder || spec().retries(error)))
+      throw;
     if (spec().retries(error)) {
-      round_->retry_server_at = Clock::now() + pause_between_rounds;
+      round_->earliest_server_retry_at = Clock::now() + pause_between_rounds;
       wait().has_waited_for_server = true;
       warn_of_outage(error);
     }
@@ -112,7 +113,7 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
 }
 
 std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
-  if (std::exchange(is_first_step_, false)) replica_acquire_began_at_ = Clock::now();
+  if (std::exchange(is_first_replica_step_, false)) replica_acquire_began_at_ = Clock::now();
   replica_acquire_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_acquire_->step(/*cancelled=*/false);
   const auto restart_guard_end = replica_acquire_->blocked_until();
@@ -121,11 +122,12 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   if (!held_replicas_[rank_]) blocking_lock_ = replica_acquire_->blocking_lock();
   end_replica_acquire();
   if (restart_guard_end)
-    round_->retry_server_at = std::min(round_->retry_server_at, *restart_guard_end);
+    round_->earliest_server_retry_at =
+        std::min(round_->earliest_server_retry_at, *restart_guard_end);
   // The wait has timed out (or this is try_lock()) at a server where another client holds the key.
   // Give up rather than try the next server, or two clients might get one server each and both
   // fail.
-  if (!held_replicas_[rank_] && !restart_guard_end && !round_->is_reacquiring) {
+  if (!held_replicas_[rank_] && !restart_guard_end && !round_->is_reacquiring_released_ranks) {
     notify_contended();
     return time_out();
   }
@@ -140,9 +142,9 @@ NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
   if (replica_acquire_->is_contended()) {
     notify_contended();
     blocking_lock_ = replica_acquire_->blocking_lock();
-    round_->has_waited = true;
+    round_->has_waited_for_holder = true;
   }
-  if (held_replicas_ == Replicas{} || round_->is_reacquiring) return next_step;
+  if (held_replicas_ == Replicas{} || round_->is_reacquiring_released_ranks) return next_step;
   const auto release_replicas_at = replica_acquire_began_at_ + max_wait_holding_replicas;
   if (Clock::now() < release_replicas_at) {
     next_step.due = std::min(next_step.due, release_replicas_at);
@@ -161,9 +163,10 @@ NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
 /// starve it.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
-  if (round.untried_ranks.none() && !round.is_reacquiring && held_replicas_ != Replicas{}) {
+  if (round.untried_ranks.none() && !round.is_reacquiring_released_ranks &&
+      held_replicas_ != Replicas{}) {
     round.untried_ranks = round.released_ranks;
-    round.is_reacquiring = true;
+    round.is_reacquiring_released_ranks = true;
     no_wait_context_ = wait();
     no_wait_context_->deadline = Clock::now();
     if (wait().mode == WaitMode::thread) no_wait_context_->mode = WaitMode::no_wait;
@@ -172,8 +175,8 @@ std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   rank_ = static_cast<std::size_t>(std::countr_zero(round.untried_ranks.to_ulong()));
   round.untried_ranks.reset(rank_);
   replica_acquire_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
-                           round.is_reacquiring ? *no_wait_context_ : wait());
-  is_first_step_ = true;
+                           round.is_reacquiring_released_ranks ? *no_wait_context_ : wait());
+  is_first_replica_step_ = true;
   return NextStep::now_at(replica_acquire_->server());
 }
 
@@ -202,13 +205,15 @@ std::optional<NextStep> MajorityAcquire::finish() {
 /// round released replicas during a long wait, because those may be free now.
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
-  const bool is_blocked_by_restart_guard = round.retry_server_at != Clock::time_point::max();
+  const bool is_blocked_by_restart_guard =
+      round.earliest_server_retry_at != Clock::time_point::max();
   if (is_blocked_by_restart_guard && round.released_ranks.none()) warn_of_restart_guard();
   if (wait().has_deadline_passed()) return time_out();
   release_held_replicas();
   next_round_at_ = Clock::now();
   if (round.released_ranks.none()) {
-    next_round_at_ = std::min(round.retry_server_at, next_round_at_ + pause_between_rounds);
+    next_round_at_ =
+        std::min(round.earliest_server_retry_at, next_round_at_ + pause_between_rounds);
     if (is_blocked_by_restart_guard) set_blocked_until(next_round_at_);
   }
   return NextStep{wait().next_check(next_round_at_), &RoutedLock(lock_.spec()).server()};

@@ -60,7 +60,7 @@ class MajorityLease final : public KeyLease {
   /// lease is not held any more.
   [[nodiscard]] bool add(std::size_t rank, const std::shared_ptr<SingleLease>& replica);
 
-  std::array<FencingToken, max_replicas> tokens_{};
+  std::array<FencingToken, max_replicas> fencing_tokens_{};
   // Passed from begin_release() to end_release(). It needs no mutex, because a lease is released
   // only once.
   bool was_held_at_release_ = false;
@@ -68,7 +68,7 @@ class MajorityLease final : public KeyLease {
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
   // The latest time that valid_until() has ever returned.
   mutable Clock::time_point latest_reported_expiry_ MCL_GUARDED_BY(mutex_){};
-  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);
+  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repair_drivers_ MCL_GUARDED_BY(mutex_);
   std::array<Clock::time_point, max_replicas> replica_missing_since_ MCL_GUARDED_BY(mutex_){};
 };
 

@@ -107,7 +107,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
 MajorityLease::MajorityLease(RoutedLock lock, Replicas replicas)
     : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    if (is_replica_held(replicas_[rank])) tokens_[rank] = replicas_[rank]->single_fencing_token();
+    if (is_replica_held(replicas_[rank]))
+      fencing_tokens_[rank] = replicas_[rank]->single_fencing_token();
   }
 }
 
@@ -123,7 +124,7 @@ std::map<std::string, FencingToken> MajorityLease::fencing_tokens() const {
   std::map<std::string, FencingToken> tokens;
   const std::array<std::string, max_replicas> names = token_names(spec().key.given());
   for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    tokens.emplace(names[rank], tokens_[rank]);
+    tokens.emplace(names[rank], fencing_tokens_[rank]);
   return tokens;
 }
 
@@ -181,7 +182,7 @@ std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
 /// because a renewal detects a forced release.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
-  if (!repairs_[rank].expired() || is_replica_held(replicas_[rank])) return false;
+  if (!repair_drivers_[rank].expired() || is_replica_held(replicas_[rank])) return false;
   const auto now = Clock::now();
   if (replica_missing_since_[rank] == Clock::time_point{}) replica_missing_since_[rank] = now;
   return !replicas_[rank] || now >= replica_missing_since_[rank] + renewal_policy().length() / 3 +
@@ -198,21 +199,22 @@ void MajorityLease::start_repairs() {
                                            rank, driver->wait(std::nullopt)));
     {
       const MutexLock lock(mutex_);
-      if (state() != State::held || !repairs_[rank].expired() || is_replica_held(replicas_[rank]))
+      if (state() != State::held || !repair_drivers_[rank].expired() ||
+          is_replica_held(replicas_[rank]))
         continue;
-      repairs_[rank] = driver;
+      repair_drivers_[rank] = driver;
     }
     driver->start();
   }
 }
 
 void MajorityLease::cancel_repairs() noexcept {
-  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs;
+  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repair_drivers;
   {
     const MutexLock lock(mutex_);
-    repairs.swap(repairs_);
+    repair_drivers.swap(repair_drivers_);
   }
-  for (const auto& repair : repairs) {
+  for (const auto& repair : repair_drivers) {
     if (const auto driver = repair.lock()) driver->cancel();
   }
 }
@@ -235,20 +237,20 @@ Replicas MajorityLease::begin_extension(ExtendReason reason) {
 
 Replicas MajorityLease::end_and_take_replicas() noexcept {
   state_.store(State::ended);
-  Replicas former_replicas;
+  Replicas detached_replicas;
   {
     const MutexLock lock(mutex_);
-    former_replicas.swap(replicas_);
+    detached_replicas.swap(replicas_);
   }
   cancel_repairs();
   stop_watchdog();
-  return former_replicas;
+  return detached_replicas;
 }
 
 Replicas MajorityLease::begin_release() noexcept {
   was_held_at_release_ = is_held();
-  Replicas former_replicas = end_and_take_replicas();
-  for (auto& replica : former_replicas) {
+  Replicas detached_replicas = end_and_take_replicas();
+  for (auto& replica : detached_replicas) {
     if (was_held_at_release_ && is_replica_held(replica)) {
       replica->set_at_least_end(at_least_end());
     } else if (replica) {
@@ -256,7 +258,7 @@ Replicas MajorityLease::begin_release() noexcept {
       std::exchange(replica, nullptr)->remove_async();
     }
   }
-  return former_replicas;
+  return detached_replicas;
 }
 
 /// The release still succeeds if the key was lost at only one server. That server is assumed to

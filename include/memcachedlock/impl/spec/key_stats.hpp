@@ -32,8 +32,8 @@ class KeyStats {
   /// Returns the hold time statistics. The release count is 0, because only the record tracks it.
   [[nodiscard]] HoldStatistics hold() const;
   /// Returns the statistics to write on release to a record whose statistics are currently
-  /// `before`.
-  [[nodiscard]] HoldStatistics hold_stats_after_release(const HoldStatistics& before) const;
+  /// `previous_stats`.
+  [[nodiscard]] HoldStatistics hold_stats_after_release(const HoldStatistics& previous_stats) const;
   /// Notes that another client holds the lock, with `waiters` entries in its queue.
   void note_contention(std::size_t waiters);
   /// Whether contention was seen within the last second.
@@ -76,19 +76,19 @@ class KeyStats {
  private:
   std::atomic<std::int64_t> typical_hold_us_{0};
   std::atomic<std::int64_t> hold_deviation_us_{0};
-  std::atomic<std::int64_t> contended_at_ns_{0};
-  std::atomic<std::size_t> holder_list_hash_{0};
+  std::atomic<std::int64_t> contention_seen_at_ns_{0};
+  std::atomic<std::size_t> last_holder_server_list_hash_{0};
   // The number of obsolete log operations in the record, divided by the number that is tolerated
   // before the record is compacted.
   std::atomic<std::size_t> obsolete_op_ratio_{0};
-  std::atomic<std::int64_t> many_holders_at_ns_{0};
+  std::atomic<std::int64_t> many_holders_seen_at_ns_{0};
   std::atomic<std::uint32_t> waiter_count_{0};
-  std::atomic<std::int64_t> requested_at_ns_{0};
+  std::atomic<std::int64_t> request_began_at_ns_{0};
   // Each of these packs a value (the lock's capacity, or a time in milliseconds) together with a
   // hash of the memcached item, so that a key never uses the value of another key that shares this
   // object.
-  std::atomic<std::uint64_t> tagged_free_capacity_{0};
-  std::atomic<std::uint64_t> tagged_record_seen_at_{0};
+  std::atomic<std::uint64_t> item_hash_and_capacity_{0};
+  std::atomic<std::uint64_t> item_hash_and_record_seen_ms_{0};
 };
 
 }  // namespace memcachedlock::detail

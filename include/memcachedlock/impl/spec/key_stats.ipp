@@ -24,7 +24,7 @@ bool is_recent(const std::atomic<std::int64_t>& time_ns) {
 }
 
 /// Packs 32 bits of the item's hash and `number` into one value that can be stored atomically.
-std::uint64_t tag_with_item_hash(std::size_t item_hash, std::uint32_t number) {
+std::uint64_t pack_with_item_hash(std::size_t item_hash, std::uint32_t number) {
   constexpr unsigned half_word_bits = 32;
   // Multiplicative hashing spreads a small hash over the upper bits.
   const std::uint64_t hash = item_hash * 0x9e3779b97f4a7c15U;
@@ -45,18 +45,19 @@ KeyStats& KeyStats::of_hash(std::size_t key_hash) {
 }
 
 void KeyStats::note_hold(microseconds hold) {
-  const HoldStatistics before = this->hold();
+  const HoldStatistics previous_stats = this->hold();
   const microseconds sample = std::clamp(hold, microseconds(1), HoldStatistics::longest);
-  if (before.typical.count() == 0) {
+  if (previous_stats.typical.count() == 0) {
     learn({sample, {}, 0});
     return;
   }
   const microseconds deviation =
-      std::max(std::chrono::abs(sample - before.typical), microseconds(1));
+      std::max(std::chrono::abs(sample - previous_stats.typical), microseconds(1));
   const auto moving_average = [](microseconds average, microseconds value) {
     return average.count() == 0 ? value : (3 * average + value + microseconds(3)) / 4;
   };
-  learn({moving_average(before.typical, sample), moving_average(before.deviation, deviation), 0});
+  learn({moving_average(previous_stats.typical, sample),
+         moving_average(previous_stats.deviation, deviation), 0});
 }
 
 void KeyStats::learn(const HoldStatistics& hold) {
@@ -70,81 +71,84 @@ HoldStatistics KeyStats::hold() const {
           microseconds(hold_deviation_us_.load(std::memory_order_relaxed)), 0};
 }
 
-HoldStatistics KeyStats::hold_stats_after_release(const HoldStatistics& before) const {
-  HoldStatistics after = hold();
-  after.releases = before.releases + 1;
-  return after;
+HoldStatistics KeyStats::hold_stats_after_release(const HoldStatistics& previous_stats) const {
+  HoldStatistics new_stats = hold();
+  new_stats.releases = previous_stats.releases + 1;
+  return new_stats;
 }
 
 void KeyStats::note_contention(std::size_t waiters) {
-  contended_at_ns_.store(now_ns(), std::memory_order_relaxed);
+  contention_seen_at_ns_.store(now_ns(), std::memory_order_relaxed);
   waiter_count_.store(static_cast<std::uint32_t>(waiters), std::memory_order_relaxed);
 }
 
-bool KeyStats::contended() const { return is_recent(contended_at_ns_); }
+bool KeyStats::contended() const { return is_recent(contention_seen_at_ns_); }
 
 /// There is only one timestamp per key, so if the requests of several threads overlap, the latest
 /// call to begin_request() or end_request() decides whether one counts as in flight.
-void KeyStats::begin_request() { requested_at_ns_.store(now_ns(), std::memory_order_relaxed); }
+void KeyStats::begin_request() { request_began_at_ns_.store(now_ns(), std::memory_order_relaxed); }
 
-void KeyStats::end_request() { requested_at_ns_.store(0, std::memory_order_relaxed); }
+void KeyStats::end_request() { request_began_at_ns_.store(0, std::memory_order_relaxed); }
 
-bool KeyStats::has_request_in_flight() const { return is_recent(requested_at_ns_); }
+bool KeyStats::has_request_in_flight() const { return is_recent(request_began_at_ns_); }
 
 std::size_t KeyStats::waiters() const { return waiter_count_.load(std::memory_order_relaxed); }
 
 void KeyStats::note_item_is_lock_record(std::size_t item_hash) {
-  tagged_record_seen_at_.store(tag_with_item_hash(item_hash, now_ms()), std::memory_order_relaxed);
+  item_hash_and_record_seen_ms_.store(pack_with_item_hash(item_hash, now_ms()),
+                                      std::memory_order_relaxed);
 }
 
 void KeyStats::forget_item_is_lock_record() {
-  tagged_record_seen_at_.store(0, std::memory_order_relaxed);
+  item_hash_and_record_seen_ms_.store(0, std::memory_order_relaxed);
 }
 
 bool KeyStats::is_item_known_as_lock_record(std::size_t item_hash) const {
   constexpr auto max_age = std::chrono::duration_cast<std::chrono::milliseconds>(hint_lifetime);
-  const std::uint64_t tagged_time = tagged_record_seen_at_.load(std::memory_order_relaxed);
-  const auto noted_at = static_cast<std::uint32_t>(tagged_time);
-  return tagged_time == tag_with_item_hash(item_hash, noted_at) &&
+  const std::uint64_t item_hash_and_time =
+      item_hash_and_record_seen_ms_.load(std::memory_order_relaxed);
+  const auto noted_at = static_cast<std::uint32_t>(item_hash_and_time);
+  return item_hash_and_time == pack_with_item_hash(item_hash, noted_at) &&
          now_ms() - noted_at < max_age.count();
 }
 
 void KeyStats::note_free_capacity(std::size_t item_hash, Capacity capacity) {
-  tagged_free_capacity_.store(capacity == 0 ? 0 : tag_with_item_hash(item_hash, capacity),
-                              std::memory_order_relaxed);
+  item_hash_and_capacity_.store(capacity == 0 ? 0 : pack_with_item_hash(item_hash, capacity),
+                                std::memory_order_relaxed);
 }
 
 bool KeyStats::had_room_for(std::size_t item_hash, Capacity capacity) const {
-  return tagged_free_capacity_.load(std::memory_order_relaxed) ==
-             tag_with_item_hash(item_hash, capacity) &&
+  return item_hash_and_capacity_.load(std::memory_order_relaxed) ==
+             pack_with_item_hash(item_hash, capacity) &&
          is_item_known_as_lock_record(item_hash);
 }
 
 void KeyStats::note_record_size(const Record& record) {
-  constexpr std::size_t hot_key_holders = 8;
+  constexpr std::size_t min_holders_of_hot_key = 8;
   const std::size_t obsolete_op_count = record.entries.empty() ? 0 : record.obsolete_ops();
   obsolete_op_ratio_.store(obsolete_op_count / record.obsolete_ops_allowed(),
                            std::memory_order_relaxed);
-  if (record.holders() >= hot_key_holders)
-    many_holders_at_ns_.store(now_ns(), std::memory_order_relaxed);
+  if (record.holders() >= min_holders_of_hot_key)
+    many_holders_seen_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
 
-bool KeyStats::has_many_holders() const { return is_recent(many_holders_at_ns_); }
+bool KeyStats::has_many_holders() const { return is_recent(many_holders_seen_at_ns_); }
 
 void KeyStats::note_near_expiry() { obsolete_op_ratio_.fetch_add(10, std::memory_order_relaxed); }
 
 microseconds KeyStats::take_compaction_delay() {
-  constexpr std::size_t max_doublings = 9;
+  constexpr std::size_t max_delay_doublings = 9;
   const std::size_t obsolete_op_ratio = obsolete_op_ratio_.exchange(0, std::memory_order_relaxed);
   if (obsolete_op_ratio < 2) return microseconds(0);
-  return random_time_below(microseconds(2'000LL << std::min(obsolete_op_ratio - 2, max_doublings)));
+  return random_time_below(
+      microseconds(2'000LL << std::min(obsolete_op_ratio - 2, max_delay_doublings)));
 }
 
 void KeyStats::note_holder_server_list(std::size_t server_list_hash) {
-  holder_list_hash_.store(server_list_hash, std::memory_order_relaxed);
+  last_holder_server_list_hash_.store(server_list_hash, std::memory_order_relaxed);
 }
 bool KeyStats::was_held_with_server_list(std::size_t server_list_hash) const {
-  return holder_list_hash_.load(std::memory_order_relaxed) == server_list_hash;
+  return last_holder_server_list_hash_.load(std::memory_order_relaxed) == server_list_hash;
 }
 
 }  // namespace memcachedlock::detail

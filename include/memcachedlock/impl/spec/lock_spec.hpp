@@ -31,8 +31,8 @@ namespace memcachedlock::detail {
 constexpr std::size_t max_replicas = 3;
 
 /// Returns the options with each one that does not apply to this lock reset to its default.
-inline LockOptions effective_options(const LockOptions& requested, LockType type) {
-  LockOptions options = requested;
+inline LockOptions effective_options(const LockOptions& requested_options, LockType type) {
+  LockOptions options = requested_options;
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
   if (!options.renew) options.max_hold = {};
   return options;
@@ -232,9 +232,9 @@ class RoutedLock {
       try {
     // A majority lock warns on behalf of its replicas, except for conditions that only a replica
     // can detect.
-    const bool is_replica_specific =
+    const bool is_detected_only_by_replica =
         kind == WarningKind::early_end || kind == WarningKind::long_lease;
-    if (spec_->is_replica && !is_replica_specific) return;
+    if (spec_->is_replica && !is_detected_only_by_replica) return;
 
     const ClientOptions& options = spec_->cluster->options();
     const std::string text = fmt::format(format, std::forward<Args>(args)...);
@@ -252,10 +252,10 @@ class RoutedLock {
   /// at two servers, and this returns the slower one's time, because the lease at one server must
   /// stay valid while the client waits for the other.
   [[nodiscard]] Clock::duration longest_round_trip() const {
-    const Membership& current_lists = spec_->cluster->membership();
-    if (current_lists.next == nullptr) return server_->round_trips().last();
-    return std::max(current_lists.list->server_of(spec_->key).round_trips().last(),
-                    current_lists.next->server_of(spec_->key).round_trips().last());
+    const Membership& current_membership = spec_->cluster->membership();
+    if (current_membership.next == nullptr) return server_->round_trips().last();
+    return std::max(current_membership.list->server_of(spec_->key).round_trips().last(),
+                    current_membership.next->server_of(spec_->key).round_trips().last());
   }
 
   SharedSpec spec_;

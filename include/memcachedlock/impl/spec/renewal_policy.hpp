@@ -90,9 +90,9 @@ class RenewalPolicy {
   /// Returns the time beyond which the lease is not renewed. This is the end of
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
   /// length().
-  [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_deadline_.load(); }
+  [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_limit_.load(); }
   /// Starts the period during which the lease is renewed (see limit()) over from now.
-  void restart_renewal_limit() noexcept { renewal_deadline_.store(renewal_limit_from_now()); }
+  void restart_renewal_limit() noexcept { renewal_limit_.store(renewal_limit_from_now()); }
   /// Enables background renewal for up to `max_hold`, because a reentrant acquire has requested it.
   /// Has no effect if renewal is already enabled, so the first `max_hold` wins. REQUIRES:
   /// !is_provisional().
@@ -118,7 +118,7 @@ class RenewalPolicy {
   std::atomic<std::chrono::milliseconds> full_length_;
   std::atomic<bool> has_auto_renewal_;               // Never reset to false.
   std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `has_auto_renewal_` is set.
-  std::atomic<Clock::time_point> renewal_deadline_;
+  std::atomic<Clock::time_point> renewal_limit_;
 };
 
 }  // namespace memcachedlock::detail

@@ -43,7 +43,7 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec)
       full_length_(spec.options.timeout),
       has_auto_renewal_(spec.options.renew),
       max_hold_(spec.options.max_hold),
-      renewal_deadline_(renewal_limit_from_now()) {
+      renewal_limit_(renewal_limit_from_now()) {
   assert(!is_provisional() || (spec.is_fail_open() && !has_auto_renewal()));
 }
 
@@ -74,8 +74,8 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaini
   // outer lock is fail-open or started with a short lease, its lease is deliberately short so that
   // other writers can overtake a slow one. That lease must be extended if less remains than the
   // nested lock's `timeout`.
-  const bool is_lease_sized_for_work = !spec_.is_fail_open() && !spec_.has_growing_lease();
-  return !is_lease_sized_for_work &&
+  const bool has_full_length_outer_lease = !spec_.is_fail_open() && !spec_.has_growing_lease();
+  return !has_full_length_outer_lease &&
          remaining < inner.options.timeout - max_lease_shortfall(inner.options.timeout);
 }
 
@@ -111,8 +111,8 @@ Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
   if (is_renewed_only_to_grow) return Clock::now() + length();
 
   const milliseconds max_hold = max_hold_.load();
-  const auto max_hold_limit = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
-  return max_hold_limit ? Clock::now() + *max_hold_limit : Clock::time_point::max();
+  const auto bounded_max_hold = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
+  return bounded_max_hold ? Clock::now() + *bounded_max_hold : Clock::time_point::max();
 }
 
 void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
@@ -124,7 +124,7 @@ void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
 
 void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
   assert(spec_.is_replica);
-  renewal_deadline_.store(limit);
+  renewal_limit_.store(limit);
   has_auto_renewal_.store(true);
 }
 
