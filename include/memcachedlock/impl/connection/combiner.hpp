@@ -25,17 +25,17 @@ namespace memcachedlock::detail {
 /// Whether a job should be sent as soon as possible, or in as few batches as possible.
 enum class OptimizeFor { latency, throughput };
 
-/// A lane is the right to send, so at most `lanes` threads send concurrently. Further threads queue
-/// in FIFO order. When the first of them gets a lane, it sends its own job together with the queued
-/// jobs, up to a total Job::size() of `max_batch_size`. Jobs that optimize for throughput use only
-/// a quarter of the lanes unless a full batch is queued. The combiner has no thread or timer of its
-/// own.
+/// A lane is the right to send, so at most `max_senders` threads send concurrently. Further threads
+/// queue in FIFO order. When the first of them gets a lane, it sends its own job together with the
+/// queued jobs, up to a total Job::size() of `max_batch_size`. Jobs that optimize for throughput
+/// use only a quarter of the lanes unless a full batch is queued. The combiner has no thread or
+/// timer of its own.
 ///
 /// Thread-safe. A thread must not be canceled while it is in run().
 template <class Job, std::size_t max_batch_size>
 class Combiner {
  public:
-  explicit Combiner(std::size_t lanes) : max_senders_(lanes) {}
+  explicit Combiner(std::size_t max_senders) : max_senders_(max_senders) {}
 
   /// Whether a new job would have to queue, because the maximum number of threads is already
   /// sending.
@@ -51,20 +51,21 @@ class Combiner {
   bool run(Job& job, OptimizeFor optimize_for, const WaitLimit& limit, const Send& send) {
     Waiter self(job, optimize_for);
     if (!start_sending_or_enqueue(self) && !wait(self, limit)) return false;
-    if (!self.is_sent) send_batch(self, send);
+    if (!self.was_sent_by_other_thread) send_batch(self, send);
     if (self.error) std::rethrow_exception(self.error);
     return true;
   }
 
  private:
   struct Waiter {
-    Waiter(Job& queued_job, OptimizeFor preference) : job(queued_job), optimize_for(preference) {}
+    Waiter(Job& queued_job, OptimizeFor batching_goal)
+        : job(queued_job), optimize_for(batching_goal) {}
     Job& job;
     const OptimizeFor optimize_for;
     Semaphore wakeup;
     // False after a wakeup means that this thread was given a lane (a permit to send) and must send
     // the job itself.
-    bool is_sent = false;
+    bool was_sent_by_other_thread = false;
     std::exception_ptr error;
   };
 
@@ -119,7 +120,7 @@ class Combiner {
     }
     if (Waiter* const next = finish_and_pick_next_sender()) next->wakeup.post();
     for (Waiter* const other : std::span(batch).subspan(1, count - 1)) {
-      other->is_sent = true;
+      other->was_sent_by_other_thread = true;
       other->error = self.error;
       other->wakeup.post();
     }

@@ -59,7 +59,7 @@ class Connection {
   /// server has not restarted since the id was read, because a restarted server reuses CAS ids.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
   /// The server's numeric address, or the path of its socket; known after begin().
-  [[nodiscard]] const std::string& peer() const noexcept { return peer_; }
+  [[nodiscard]] const std::string& peer() const noexcept { return peer_address_; }
   /// Returns libmemcached's TCP socket, or -1 if the socket is not known.
   int descriptor();
   /// Makes the current request fail instead of waiting again. A response that has already arrived
@@ -104,10 +104,10 @@ class Connection {
   [[nodiscard]] std::span<Write> writes(std::size_t count);
   /// Sends all writes and then reads their keys with one `gets`, in a single round trip. Also reads
   /// the server metadata unless `metadata_key` is empty. The server executes the commands in order,
-  /// so each returned record reflects the writes and shows who holds the lock. `found[i]` receives
-  /// the result for `batch[i]`. `batch` must have fewer than `max_keys` distinct keys.
+  /// so each returned record reflects the writes and shows who holds the lock. `snapshots[i]`
+  /// receives the result for `batch[i]`. `batch` must have fewer than `max_keys` distinct keys.
   void write_and_read(std::span<const Write> batch, std::string_view metadata_key,
-                      std::span<Snapshot> found);
+                      std::span<Snapshot> snapshots);
   Snapshot write_and_read(const Write& request, std::string_view metadata_key = {});
   CasResult compare_and_swap(std::string_view key, std::string_view value, std::time_t expiry,
                              const Cas& cas);
@@ -130,14 +130,14 @@ class Connection {
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
   /// Sends the writes, and then one `gets` if there are keys.
-  void send_all(std::span<const Write> batch, std::span<const std::string_view> keys);
+  void send_writes_and_gets(std::span<const Write> batch, std::span<const std::string_view> keys);
   void send_in_tls_records(std::span<const Write> batch, std::span<const std::string_view> keys);
   /// Sends one `gets` command for `keys`, of which there may be at most `max_keys`.
   void send_gets(std::span<const std::string_view> keys);
-  /// Reads the response to send_gets(), and calls `store(name, value, cas)` for each item that was
-  /// found. `store` returns whether that key was requested.
-  template <class Store>
-  void read_gets_response(const Store& store);
+  /// Reads the response to send_gets(), and calls `on_item(name, value, cas)` for each item that
+  /// was found. `on_item` returns whether that key was requested.
+  template <class OnItem>
+  void read_gets_response(const OnItem& on_item);
   VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
   void write(const Write& request);
   [[noreturn]] void fail(int code);
@@ -148,21 +148,21 @@ class Connection {
   /// too long to be valid. A valid response should be accepted even after an abort, because it may
   /// have arrived in time while this thread was descheduled.
   void throw_if_aborted() const;
-  void record_response() noexcept;
+  void mark_open() noexcept;
 
   const ServerAddress& server_;
   const ClientOptions& options_;
   std::unique_ptr<memcached_st, HandleDeleter> handle_;
   // Null without TLS. Declared after `handle_`, which it uses, so that it is destroyed first.
-  std::unique_ptr<TlsRelay> relay_;
+  std::unique_ptr<TlsRelay> tls_relay_;
   const std::uint64_t connection_number_;
-  Clock::time_point sent_at_{};
+  Clock::time_point request_sent_at_{};
   // When the first response arrived, or max() while the connection is not open.
   Clock::time_point open_since_ = Clock::time_point::max();
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
-  bool is_server_added_ = false;
-  std::string peer_;
+  bool was_server_added_to_handle_ = false;
+  std::string peer_address_;
   std::optional<int> descriptor_;
   bool needs_auth_;
   std::uint64_t incarnation_ = 0;

@@ -70,10 +70,11 @@ std::uint16_t local_port_of(const memcached_st* handle) {
 /// another layout.
 int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   // The socket's byte offset in the struct. All fields before it have a fixed size.
-  constexpr std::size_t offset = 20;
+  constexpr std::size_t descriptor_offset = 20;
   const void* const instance = memcached_server_instance_by_position(handle, 0);
   int descriptor = -1;
-  std::memcpy(&descriptor, static_cast<const char*>(instance) + offset, sizeof descriptor);
+  std::memcpy(&descriptor, static_cast<const char*>(instance) + descriptor_offset,
+              sizeof descriptor);
   return has_endpoints(descriptor, local_port_of(handle), peer) ? descriptor : -1;
 }
 
@@ -95,14 +96,14 @@ std::span<const std::string_view> keys_to_read(
   return std::span(key_buffer).first(count);
 }
 
-/// Stores one returned item in `found`. If the item's value is the one that this request sent with
-/// `add`, it is not copied, because the caller still has it.
-void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
-                    Snapshot& found) {
-  found.matches_sent_value = !write.value.empty() && value == write.value;
+/// Stores one returned item in `snapshot`. If the item's value is the one that this request sent
+/// with `add`, it is not copied, because the caller still has it.
+void store_item_in_snapshot(const Connection::Write& write, std::string_view value, const Cas& cas,
+                            Snapshot& snapshot) {
+  snapshot.matches_sent_value = !write.value.empty() && value == write.value;
   const bool caller_has_value =
-      found.matches_sent_value && write.command != Connection::Command::cas;
-  found.lock = Item{caller_has_value ? std::string() : std::string(value), cas};
+      snapshot.matches_sent_value && write.command != Connection::Command::cas;
+  snapshot.lock = Item{caller_has_value ? std::string() : std::string(value), cas};
 }
 
 std::uint64_t next_connection_number() {
@@ -130,19 +131,20 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
   using Kind = Failure::Kind;
   constexpr const char* cannot_connect_message =
       "cannot connect; check the network, and that memcached is running at that address";
-  const Kind closed_connection_kind =
+  const Kind kind_if_connection_closed =
       is_new_connection ? Kind::connection_rejected : Kind::disconnected;
   // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
   if (system_errno == EINPROGRESS) return {Kind::disconnected, cannot_connect_message};
   if (system_errno != 0)
-    return {system_errno == ECONNRESET || system_errno == EPIPE ? closed_connection_kind
+    return {system_errno == ECONNRESET || system_errno == EPIPE ? kind_if_connection_closed
                                                                 : Kind::disconnected,
             explain_errno(system_errno)};
   const std::string what = memcached_strerror(nullptr, code);
   switch (code) {
     case MEMCACHED_ERROR:
       if (is_new_connection)
-        return {closed_connection_kind, "it rejected a command; check its connection limit (-c)"};
+        return {kind_if_connection_closed,
+                "it rejected a command; check its connection limit (-c)"};
       [[fallthrough]];
     case MEMCACHED_SERVER_ERROR:
     case MEMCACHED_SERVER_MEMORY_ALLOCATION_FAILURE:
@@ -154,14 +156,14 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
     case MEMCACHED_FAIL_UNIX_SOCKET:
       return {Kind::disconnected, cannot_connect_message};
     case MEMCACHED_UNKNOWN_READ_FAILURE:
-      return {closed_connection_kind,
+      return {kind_if_connection_closed,
               "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
     case MEMCACHED_FAILURE:  // libmemcached 1.0.18, if the socket closes during a wait
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
-      return {closed_connection_kind,
+      return {kind_if_connection_closed,
               is_new_connection ? cannot_connect_message : connection_closed_message};
     case MEMCACHED_AUTH_PROBLEM:
       return {Kind::misconfigured,
@@ -197,45 +199,46 @@ class FetchResult {
 // Writing and reading
 
 void Connection::write_and_read(std::span<const Write> batch, std::string_view metadata_key,
-                                std::span<Snapshot> found) {
-  assert(found.size() == batch.size());
+                                std::span<Snapshot> snapshots) {
+  assert(snapshots.size() == batch.size());
   throw_if_aborted();
-  const auto to_read = keys_to_read(batch, metadata_key, key_buffer_);
-  relay_ ? send_in_tls_records(batch, to_read) : send_all(batch, to_read);
+  const auto keys = keys_to_read(batch, metadata_key, key_buffer_);
+  tls_relay_ ? send_in_tls_records(batch, keys) : send_writes_and_gets(batch, keys);
 
-  // Clear any partial results that an earlier, interrupted attempt has left in `found`.
-  for (Snapshot& snapshot : found) {
+  // Clear any partial results that an earlier, interrupted attempt has left in `snapshots`.
+  for (Snapshot& snapshot : snapshots) {
     snapshot.lock.reset();
     snapshot.matches_sent_value = false;
   }
 
-  std::optional<VersionedMetadata> item;
+  std::optional<VersionedMetadata> metadata;
   read_gets_response([&](std::string_view name, std::string_view value, const Cas& cas) {
     bool was_requested = name == metadata_key;
-    if (was_requested) item = parse_metadata(value, cas);
+    if (was_requested) metadata = parse_metadata(value, cas);
     // In a combined request, several writes may have the same key, and each needs the result.
     for (std::size_t index = 0; index < batch.size(); ++index) {
       if (batch[index].key != name) continue;
       was_requested = true;
-      store_response(batch[index], value, cas, found[index]);
+      store_item_in_snapshot(batch[index], value, cas, snapshots[index]);
     }
     return was_requested;
   });
 
-  for (Snapshot& snapshot : found) {
-    snapshot.metadata = item;
+  for (Snapshot& snapshot : snapshots) {
+    snapshot.metadata = metadata;
     snapshot.includes_metadata = !metadata_key.empty();
     snapshot.incarnation = incarnation_;
   }
 }
 
 Snapshot Connection::write_and_read(const Write& request, std::string_view metadata_key) {
-  Snapshot found;
-  write_and_read(std::span(&request, 1), metadata_key, std::span(&found, 1));
-  return found;
+  Snapshot snapshot;
+  write_and_read(std::span(&request, 1), metadata_key, std::span(&snapshot, 1));
+  return snapshot;
 }
 
-void Connection::send_all(std::span<const Write> batch, std::span<const std::string_view> keys) {
+void Connection::send_writes_and_gets(std::span<const Write> batch,
+                                      std::span<const std::string_view> keys) {
   // Cork the socket so that the writes and the `gets` leave in one TCP packet. Corking costs two
   // system calls, which is far cheaper than a second packet that wakes the server again.
   const Cork cork(std::ranges::any_of(batch, modifies_item) ? descriptor() : -1);
@@ -277,30 +280,31 @@ void Connection::write(const Write& request) {
 void Connection::send_gets(std::span<const std::string_view> keys) {
   assert(keys.size() <= max_keys);
   memcached_st* handle = handle_.get();
-  std::array<const char*, max_keys> key_data;  // NOLINT(*-member-init): filled below
-  std::array<std::size_t, max_keys> lengths;   // NOLINT(*-member-init)
+  std::array<const char*, max_keys> key_data;     // NOLINT(*-member-init): filled below
+  std::array<std::size_t, max_keys> key_lengths;  // NOLINT(*-member-init)
   for (std::size_t index = 0; index < keys.size(); ++index) {
     key_data[index] = keys[index].data();
-    lengths[index] = keys[index].size();
+    key_lengths[index] = keys[index].size();
   }
-  const auto code = memcached_mget(handle, key_data.data(), lengths.data(), keys.size());
+  const auto code = memcached_mget(handle, key_data.data(), key_lengths.data(), keys.size());
   if (memcached_failed(code)) fail(code);
 }
 
-template <class Store>
-void Connection::read_gets_response(const Store& store) {
+template <class OnItem>
+void Connection::read_gets_response(const OnItem& on_item) {
   memcached_st* handle = handle_.get();
   memcached_return_t code{};
   FetchResult result(handle);
   for (std::size_t item_count = 0;; ++item_count) {
-    const memcached_result_st* found = memcached_fetch_result(handle, result.get(), &code);
-    if (found == nullptr) break;
+    const memcached_result_st* item = memcached_fetch_result(handle, result.get(), &code);
+    if (item == nullptr) break;
     if (code != MEMCACHED_SUCCESS) fail(code);
     if (item_count >= max_keys) throw_if_aborted();
-    const std::string_view name(memcached_result_key_value(found),
-                                memcached_result_key_length(found));
-    const std::string_view value(memcached_result_value(found), memcached_result_length(found));
-    if (!store(name, value, Cas{memcached_result_cas(found), connection_number_, sent_at_})) {
+    const std::string_view name(memcached_result_key_value(item),
+                                memcached_result_key_length(item));
+    const std::string_view value(memcached_result_value(item), memcached_result_length(item));
+    if (!on_item(name, value,
+                 Cas{memcached_result_cas(item), connection_number_, request_sent_at_})) {
       throw Failure(Failure::Kind::bad_response,
                     fmt::format("the server responded with a different key{}", check_address_hint));
     }
@@ -309,20 +313,21 @@ void Connection::read_gets_response(const Store& store) {
   // With the binary protocol, libmemcached reports NOTFOUND even if the response was truncated, so
   // the last error must be checked too.
   if (code == MEMCACHED_NOTFOUND || code == MEMCACHED_END) {
-    if (const auto last = memcached_last_error(handle); memcached_failed(last)) code = last;
+    if (const auto last_error = memcached_last_error(handle); memcached_failed(last_error))
+      code = last_error;
   }
   if (code != MEMCACHED_SUCCESS && code != MEMCACHED_END && code != MEMCACHED_NOTFOUND) {
     fail(code);
   }
-  record_response();
+  mark_open();
 }
 
 /// Parses the server metadata. It rarely changes, so the previous result is reused if `text` is the
 /// same as in the last response.
 VersionedMetadata Connection::parse_metadata(std::string_view text, const Cas& cas) {
   if (text != metadata_text_) {
-    auto item = ServerMetadata::parse(text);
-    metadata_ = item ? std::make_shared<const ServerMetadata>(*std::move(item)) : nullptr;
+    auto metadata = ServerMetadata::parse(text);
+    metadata_ = metadata ? std::make_shared<const ServerMetadata>(*std::move(metadata)) : nullptr;
     metadata_text_ = text;
   }
   return {metadata_, cas, metadata_ == nullptr ? metadata_text_ : std::string()};
@@ -391,38 +396,38 @@ void Connection::send_in_tls_records(std::span<const Write> batch,
                                      std::span<const std::string_view> keys) {
   // An upper bound on the protocol overhead of one write, in bytes.
   constexpr std::size_t command_overhead = 128;
-  auto first = batch.begin();
-  std::size_t size = 0;
+  auto part_begin = batch.begin();
+  std::size_t part_size = 0;
   const auto send_part = [&](auto end, TlsRelay::Until until) {
     const auto keys_for_part = until == TlsRelay::Until::responded ? keys : keys.first(0);
-    send(size, until, [&] { send_all({first, end}, keys_for_part); });
-    first = end;
-    size = 0;
+    send(part_size, until, [&] { send_writes_and_gets({part_begin, end}, keys_for_part); });
+    part_begin = end;
+    part_size = 0;
   };
 
   for (auto request = batch.begin(); request != batch.end(); ++request) {
     if (!modifies_item(*request)) continue;
     const std::size_t write_size = command_overhead + 2 * request->key.size() +
                                    request->log_ops.size() + request->value.size();
-    if (size > 0 && size + write_size > TlsRelay::max_tls_record_size)
+    if (part_size > 0 && part_size + write_size > TlsRelay::max_tls_record_size)
       send_part(request, TlsRelay::Until::sent);
-    size += write_size;
+    part_size += write_size;
   }
 
   // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
-  std::size_t size_with_reads = size;
+  std::size_t size_with_reads = part_size;
   for (const std::string_view key : keys) size_with_reads += binary_header_size + key.size();
-  if (size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
+  if (part_size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
     send_part(batch.end(), TlsRelay::Until::sent);
   send_part(batch.end(), TlsRelay::Until::responded);
 }
 
 template <class F>
 void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
-  if (relay_ && is_open() && size <= TlsRelay::max_tls_record_size)
-    return relay_->forward_request(std::cref(write), until, socket_timeout_);
+  if (tls_relay_ && is_open() && size <= TlsRelay::max_tls_record_size)
+    return tls_relay_->forward_request(std::cref(write), until, socket_timeout_);
   write();
-  if (relay_ && until == TlsRelay::Until::sent) relay_->flush(socket_timeout_);
+  if (tls_relay_ && until == TlsRelay::Until::sent) tls_relay_->flush(socket_timeout_);
 }
 
 // Setup, timeouts and errors
@@ -466,9 +471,9 @@ void Connection::set_password(const std::string& password) {
 }
 
 void Connection::begin(std::chrono::milliseconds limit) {
-  if (!is_server_added_) resolve_and_add_server();
-  if (relay_) relay_->begin();
-  sent_at_ = Clock::now();
+  if (!was_server_added_to_handle_) resolve_and_add_server();
+  if (tls_relay_) tls_relay_->begin();
+  request_sent_at_ = Clock::now();
   set_socket_timeout(limit);
   if (!needs_auth_) return;
 
@@ -483,32 +488,32 @@ void Connection::begin(std::chrono::milliseconds limit) {
 
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
 void Connection::resolve_and_add_server() {
-  peer_ = server_.is_unix_socket()
-              ? server_.host
-              : reachable_address(server_.host, server_.port, options_.connect_timeout);
+  peer_address_ = server_.is_unix_socket()
+                      ? server_.host
+                      : reachable_address(server_.host, server_.port, options_.connect_timeout);
   memcached_st* const handle = handle_.get();
   if (const auto tls = tls_options_for(server_, options_)) {
-    relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_, server_.port}, *tls, options_,
-                                        [handle] { return local_port_of(handle); });
+    tls_relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_address_, server_.port}, *tls,
+                                            options_, [handle] { return local_port_of(handle); });
   }
-  const auto code = relay_ ? memcached_server_add(handle, "127.0.0.1", relay_->port())
+  const auto code = tls_relay_ ? memcached_server_add(handle, "127.0.0.1", tls_relay_->port())
                     : server_.is_unix_socket()
-                        ? memcached_server_add_unix_socket(handle, peer_.c_str())
-                        : memcached_server_add(handle, peer_.c_str(), server_.port);
+                        ? memcached_server_add_unix_socket(handle, peer_address_.c_str())
+                        : memcached_server_add(handle, peer_address_.c_str(), server_.port);
   if (memcached_failed(code)) fail(code);
-  is_server_added_ = true;
+  was_server_added_to_handle_ = true;
 }
 
 int Connection::descriptor() {
   if (!descriptor_ && is_open() && !server_.is_unix_socket()) {
-    const auto peer =
-        relay_ ? ServerAddress{"127.0.0.1", relay_->port()} : ServerAddress{peer_, server_.port};
+    const auto peer = tls_relay_ ? ServerAddress{"127.0.0.1", tls_relay_->port()}
+                                 : ServerAddress{peer_address_, server_.port};
     descriptor_ = socket_of(handle_.get(), peer);
   }
   return descriptor_.value_or(-1);
 }
 
-void Connection::record_response() noexcept {
+void Connection::mark_open() noexcept {
   if (!is_open()) open_since_ = Clock::now();
 }
 
@@ -532,10 +537,11 @@ void Connection::throw_if_aborted() const {
 }
 
 void Connection::fail(int code) {
-  if (const Failure* const cause = relay_ ? relay_->failure() : nullptr) throw Failure(*cause);
+  if (const Failure* const cause = tls_relay_ ? tls_relay_->failure() : nullptr)
+    throw Failure(*cause);
   const int system_errno = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
-  if (relay_ && !relay_->has_accepted() && !is_out_of_descriptors(system_errno) &&
+  if (tls_relay_ && !tls_relay_->has_accepted() && !is_out_of_descriptors(system_errno) &&
       system_errno != EADDRNOTAVAIL) {
     throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
                   "this process cannot connect to itself, which TLS support requires; allow TCP "
@@ -565,7 +571,7 @@ Statistics Connection::statistics(const char* group) {
   std::exception_ptr error;
   constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
   std::size_t line_count = 0;
-  auto add = [&](std::string_view name, std::string_view value) {
+  auto add_statistic = [&](std::string_view name, std::string_view value) {
     try {
       if (++line_count > max_lines) throw_if_aborted();
       stats.emplace(name, value);
@@ -578,14 +584,14 @@ Statistics Connection::statistics(const char* group) {
   };
   const auto on_stat = [](const memcached_instance_st*, const char* name, std::size_t name_length,
                           const char* value, std::size_t length, void* context) {
-    (*static_cast<decltype(add)*>(context))({name, name_length}, {value, length});
+    (*static_cast<decltype(add_statistic)*>(context))({name, name_length}, {value, length});
     return MEMCACHED_SUCCESS;
   };
-  memcached_stat_execute(handle_.get(), group, on_stat, &add);
+  memcached_stat_execute(handle_.get(), group, on_stat, &add_statistic);
   if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.
   if (const auto code = memcached_last_error(handle_.get()); memcached_failed(code)) fail(code);
-  record_response();
+  mark_open();
   return stats;
 }
 
@@ -596,10 +602,9 @@ ClockReading Connection::read_clock() {
   reading.received_at = Clock::now();
   reading.wall = std::chrono::system_clock::now();
 
-  const auto number = [&](const char* name) {
-    const auto found = stats.find(name);
-    const auto result =
-        found != stats.end() ? parse_number<std::int64_t>(found->second) : std::nullopt;
+  const auto numeric_stat = [&](const char* name) {
+    const auto it = stats.find(name);
+    const auto result = it != stats.end() ? parse_number<std::int64_t>(it->second) : std::nullopt;
     if (!result) {
       throw Failure(
           Failure::Kind::bad_response,
@@ -614,11 +619,11 @@ ClockReading Connection::read_clock() {
                   "it is a proxy; use the addresses of the memcached servers behind it");
   }
 
-  reading.time = number("time");
-  reading.uptime = number("uptime");
-  reading.pid = number("pid");
+  reading.time = numeric_stat("time");
+  reading.uptime = numeric_stat("uptime");
+  reading.pid = numeric_stat("pid");
   if (stats.contains("cmd_flush"))
-    reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
+    reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
   if (reading.time - reading.uptime <= expiry_in_the_past) {
     throw Failure(Failure::Kind::bad_response,
                   "it was started with its clock in January 1970, so released locks would not be "

@@ -46,9 +46,9 @@ class ConnectionPool {
   /// Stops opening connections for one second, so that requests wait for the open ones instead.
   /// Called after a new connection has failed.
   void pause_new_connections();
-  /// If no connection is idle, makes requests wait up to `time` for an open connection before they
+  /// If no connection is idle, makes requests wait up to `delay` for an open connection before they
   /// open a new one.
-  void delay_new_connections(Clock::duration time);
+  void delay_new_connections(Clock::duration delay);
   /// Closes the idle connections, except those to the run of memcached that `kept_incarnation`
   /// identifies.
   void discard_idle(std::optional<std::uint64_t> kept_incarnation = {});
@@ -57,7 +57,7 @@ class ConnectionPool {
   /// An idle connection or, if `connection` is null, permission to open one.
   struct ConnectionOrPermit {
     std::unique_ptr<Connection> connection = {};
-    HandshakeThrottle::Permit handshake = {};
+    HandshakeThrottle::Permit handshake_permit = {};
   };
   /// A thread that waits for a connection.
   struct Waiter {
@@ -85,7 +85,7 @@ class ConnectionPool {
   std::size_t connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The number of connections that are still on their first request. They are included in
   // `connection_count_`.
-  std::size_t opening_count_ MCL_GUARDED_BY(mutex_) = 0;
+  std::size_t opening_connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   Clock::time_point no_new_connections_until_ MCL_GUARDED_BY(mutex_){};
 };
 
@@ -114,7 +114,7 @@ class ConnectionPool::PooledConnection {
 
  private:
   friend class ConnectionPool;
-  PooledConnection(ConnectionPool& pool, ConnectionOrPermit checked_out,
+  PooledConnection(ConnectionPool& pool, ConnectionOrPermit connection_or_permit,
                    bool was_already_open) noexcept;
 
   ConnectionPool* pool_;

@@ -23,7 +23,7 @@ std::size_t ConnectionPool::size() {
 
 bool ConnectionPool::has_open_connection() {
   const MutexLock lock(mutex_);
-  return connection_count_ > opening_count_;
+  return connection_count_ > opening_connection_count_;
 }
 
 void ConnectionPool::pause_new_connections() {
@@ -31,15 +31,15 @@ void ConnectionPool::pause_new_connections() {
   no_new_connections_until_ = Clock::now() + std::chrono::seconds(1);
 }
 
-void ConnectionPool::delay_new_connections(Clock::duration time) {
+void ConnectionPool::delay_new_connections(Clock::duration delay) {
   const MutexLock lock(mutex_);
   if (idle_.empty())
-    no_new_connections_until_ = std::max(no_new_connections_until_, Clock::now() + time);
+    no_new_connections_until_ = std::max(no_new_connections_until_, Clock::now() + delay);
 }
 
 bool ConnectionPool::may_open_connection() const {
-  return connection_count_ < max_connections_ &&
-         (connection_count_ == opening_count_ || Clock::now() >= no_new_connections_until_);
+  return connection_count_ < max_connections_ && (connection_count_ == opening_connection_count_ ||
+                                                  Clock::now() >= no_new_connections_until_);
 }
 
 bool ConnectionPool::is_exhausted() {
@@ -53,33 +53,33 @@ bool ConnectionPool::is_exhausted() {
 /// acquire them.
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection() {
   if (!may_open_connection()) return std::nullopt;
-  ConnectionOrPermit checked_out;
+  ConnectionOrPermit connection_or_permit;
   if (handshake_throttle_ != nullptr) {
     using Priority = HandshakeThrottle::Priority;
     const Priority priority = connection_count_ > 0 ? Priority::optional : Priority::normal;
-    checked_out.handshake = handshake_throttle_->try_begin(
+    connection_or_permit.handshake_permit = handshake_throttle_->try_begin(
         Scheduler::has_role(Scheduler::Role::renewing) ? Priority::urgent : priority, Clock::now());
-    if (!checked_out.handshake) return std::nullopt;
+    if (!connection_or_permit.handshake_permit) return std::nullopt;
   }
   ++connection_count_;
-  ++opening_count_;
-  return checked_out;
+  ++opening_connection_count_;
+  return connection_or_permit;
 }
 
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     const WaitLimit& limit) {
   const MutexLock lock(mutex_);
   if (!idle_.empty()) {
-    ConnectionOrPermit idle{std::move(idle_.back())};
+    ConnectionOrPermit idle_connection{std::move(idle_.back())};
     idle_.pop_back();
-    return idle;
+    return idle_connection;
   }
-  std::optional<ConnectionOrPermit> checked_out = try_reserve_new_connection();
-  if (checked_out) return checked_out;
+  std::optional<ConnectionOrPermit> connection_or_permit = try_reserve_new_connection();
+  if (connection_or_permit) return connection_or_permit;
 
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
-  while (!checked_out && Clock::now() < limit.end()) {
+  while (!connection_or_permit && Clock::now() < limit.end()) {
     // The first waiter polls, because no notification is sent when the pool may open connections
     // again, either because `no_new_connections_until_` has passed or because another handshake has
     // finished.
@@ -87,11 +87,11 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     const bool should_poll = own == waiters_.begin() && connection_count_ < max_connections_;
     self.wakeup.wait_until(mutex_, should_poll ? Clock::now() + recheck_interval : limit.end());
     if (self.connection) return ConnectionOrPermit{std::move(self.connection)};
-    checked_out = try_reserve_new_connection();
+    connection_or_permit = try_reserve_new_connection();
   }
   waiters_.erase(own);
   wake_first_waiter();
-  return checked_out;
+  return connection_or_permit;
 }
 
 void ConnectionPool::wake_first_waiter() {
@@ -102,7 +102,7 @@ void ConnectionPool::wake_first_waiter() {
 void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
                               bool was_already_open) noexcept {
   const MutexLock lock(mutex_);
-  if (!was_already_open) --opening_count_;
+  if (!was_already_open) --opening_connection_count_;
   assert(idle_.size() < connection_count_ && connection_count_ <= max_connections_);
   if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
@@ -124,37 +124,38 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
-  auto checked_out = check_out(limit);
-  if (!checked_out) return std::nullopt;
-  const bool was_already_open = checked_out->connection != nullptr;
+  auto connection_or_permit = check_out(limit);
+  if (!connection_or_permit) return std::nullopt;
+  const bool was_already_open = connection_or_permit->connection != nullptr;
   try {
     if (!was_already_open)
-      checked_out->connection = std::make_unique<Connection>(address_, options_);
+      connection_or_permit->connection = std::make_unique<Connection>(address_, options_);
   } catch (...) {
     check_in(nullptr, was_already_open);
     throw;
   }
-  return PooledConnection(*this, *std::move(checked_out), was_already_open);
+  return PooledConnection(*this, *std::move(connection_or_permit), was_already_open);
 }
 
 ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool,
-                                                   ConnectionOrPermit checked_out,
+                                                   ConnectionOrPermit connection_or_permit,
                                                    bool was_already_open) noexcept
     : pool_(&pool),
-      connection_(std::move(checked_out.connection)),
-      handshake_permit_(std::move(checked_out.handshake)),
+      connection_(std::move(connection_or_permit.connection)),
+      handshake_permit_(std::move(connection_or_permit.handshake_permit)),
       was_already_open_(was_already_open) {}
 
 void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
-  const HandshakeThrottle::Permit handshake = std::move(handshake_permit_);
-  const auto began = handshake ? Clock::now() : Clock::time_point{};
+  const HandshakeThrottle::Permit handshake_permit = std::move(handshake_permit_);
+  const auto began = handshake_permit ? Clock::now() : Clock::time_point{};
   try {
     connection_->begin(limit);
   } catch (const Failure& failure) {
-    if (handshake && failure.kind == Failure::Kind::timeout) handshake->note_timeout(Clock::now());
+    if (handshake_permit && failure.kind == Failure::Kind::timeout)
+      handshake_permit->note_timeout(Clock::now());
     throw;
   }
-  if (handshake) handshake->note_success(began, Clock::now());
+  if (handshake_permit) handshake_permit->note_success(began, Clock::now());
 }
 
 ConnectionPool::PooledConnection::~PooledConnection() {
@@ -164,11 +165,12 @@ ConnectionPool::PooledConnection::~PooledConnection() {
 }
 
 void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation) {
-  std::vector<std::unique_ptr<Connection>> to_close;
+  std::vector<std::unique_ptr<Connection>> connections_to_close;
   const MutexLock lock(mutex_);
-  to_close.reserve(idle_.size());
+  connections_to_close.reserve(idle_.size());
   for (auto& connection : idle_) {
-    if (connection->incarnation() != kept_incarnation) to_close.push_back(std::move(connection));
+    if (connection->incarnation() != kept_incarnation)
+      connections_to_close.push_back(std::move(connection));
   }
   connection_count_ -= std::erase(idle_, nullptr);
 }

@@ -18,19 +18,21 @@ class Password {
   explicit Password(const std::string& original)
       : original_(original), trimmed_(without_bom_and_newlines(original)) {}
 
-  [[nodiscard]] const std::string* preferred_form() const noexcept { return preferred_.load(); }
+  [[nodiscard]] const std::string* preferred_form() const noexcept {
+    return preferred_form_.load();
+  }
   /// Switches from the trimmed to the original password, or the reverse, after the server has
   /// rejected `rejected_form`. Returns the form to try next. Returns null if both forms are
   /// identical.
   const std::string* switch_after_rejection(const std::string* rejected_form) noexcept {
     if (original_ == trimmed_) return nullptr;
-    return preferred_ = rejected_form == &original_ ? &trimmed_ : &original_;
+    return preferred_form_ = rejected_form == &original_ ? &trimmed_ : &original_;
   }
 
  private:
   const std::string& original_;
   const std::string trimmed_;
-  std::atomic<const std::string*> preferred_{&trimmed_};
+  std::atomic<const std::string*> preferred_form_{&trimmed_};
 };
 
 }  // namespace memcachedlock::detail

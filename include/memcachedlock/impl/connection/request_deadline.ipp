@@ -22,22 +22,22 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
  public:
   static WatchdogTask& instance() {
     struct Singleton {
-      const std::shared_ptr<WatchdogTask> watch = std::make_shared<WatchdogTask>();
+      const std::shared_ptr<WatchdogTask> task = std::make_shared<WatchdogTask>();
     };
     static constinit PerProcessForever<Singleton> singleton;
-    return *singleton.get().watch;
+    return *singleton.get().task;
   }
 
   void begin(Connection& connection, Clock::time_point now, std::chrono::milliseconds limit) {
-    const Clock::duration half_limit = limit.count() * std::chrono::microseconds(500);
-    const auto deadline = now + half_limit;
+    const Clock::duration half_timeout = limit.count() * std::chrono::microseconds(500);
+    const auto deadline = now + half_timeout;
     {
       const MutexLock lock(mutex_);
-      requests_.push_back({&connection, deadline, half_limit});
-      last_request_half_limit_ = half_limit;
-      if (next_check_ <= deadline) return;
+      requests_.push_back({&connection, deadline, half_timeout});
+      last_request_half_timeout_ = half_timeout;
+      if (next_check_at_ <= deadline) return;
       // Set before the task is scheduled, because run() may be called at once.
-      next_check_ = deadline;
+      next_check_at_ = deadline;
     }
     try {
       Scheduler::watchdog().schedule(shared_from_this(), {deadline, deadline});
@@ -52,56 +52,58 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
   /// aborted, possibly after its response arrived.
   bool end(const Connection* connection) noexcept {
     const MutexLock lock(mutex_);
-    const auto found = std::ranges::find(requests_, connection, &Request::connection);
-    assert(found != requests_.end());
-    const bool is_aborted = found->is_aborted;
-    requests_.erase(found);
+    const auto it = std::ranges::find(requests_, connection, &Request::connection);
+    assert(it != requests_.end());
+    const bool is_aborted = it->is_aborted;
+    requests_.erase(it);
     return !is_aborted;
   }
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds) override {
     const MutexLock lock(mutex_);
     const auto now = Clock::now();
-    next_check_ = Clock::time_point::max();
+    next_check_at_ = Clock::time_point::max();
     for (Request& request : requests_) {
       if (request.is_aborted) continue;
       if (request.deadline <= now)
-        request.deadline = now + std::exchange(request.remaining_half_limit, {});
+        request.deadline = now + std::exchange(request.extension_after_deadline, {});
       if (request.deadline <= now) {
         request.is_aborted = true;
         request.connection->abort_request();
       } else {
-        next_check_ = std::min(next_check_, request.deadline);
+        next_check_at_ = std::min(next_check_at_, request.deadline);
       }
     }
     // If there was a request since the last check, stay scheduled even if none is in flight, so
     // that the next request does not have to wake the watchdog thread.
-    if (const auto half_limit = std::exchange(last_request_half_limit_, {}); half_limit.count() > 0)
-      next_check_ = std::min(next_check_, now + half_limit);
-    if (next_check_ == Clock::time_point::max()) return std::nullopt;
-    return Scheduler::Times::at(next_check_);
+    if (const auto half_timeout = std::exchange(last_request_half_timeout_, {});
+        half_timeout.count() > 0)
+      next_check_at_ = std::min(next_check_at_, now + half_timeout);
+    if (next_check_at_ == Clock::time_point::max()) return std::nullopt;
+    return Scheduler::Times::at(next_check_at_);
   }
 
   /// Records that this watchdog task is no longer scheduled, so that the next request schedules it
   /// again.
   void on_stop() override {
     const MutexLock lock(mutex_);
-    next_check_ = Clock::time_point::max();
+    next_check_at_ = Clock::time_point::max();
   }
 
  private:
   struct Request {
     Connection* connection;
     Clock::time_point deadline;  // when the current half of the request's time limit expires
-    Clock::duration remaining_half_limit;  // the time still to be granted after `deadline`, if any
+    Clock::duration
+        extension_after_deadline;  // the time still to be granted after `deadline`, if any
     bool is_aborted = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point next_check_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
+  Clock::time_point next_check_at_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
   // Half the time limit of the latest request, or zero if there was no request since the last
   // check.
-  Clock::duration last_request_half_limit_ MCL_GUARDED_BY(mutex_){};
+  Clock::duration last_request_half_timeout_ MCL_GUARDED_BY(mutex_){};
 };
 
 RequestDeadline::RequestDeadline(Connection& connection, std::chrono::milliseconds limit)

@@ -105,10 +105,10 @@ class ServerClock {
   Offset previous_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
   Offset current_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
   Clock::time_point window_start_ MCL_GUARDED_BY(atfork_mutex){};
-  // `offset_` is written before `next_reading_at_`, so a thread that sees a new `next_reading_at_`
-  // also sees the new offset. `offset_` is never used uninitialized, because every connection reads
-  // the server's clock before it computes an expiry.
-  std::atomic<Offset> offset_{};
+  // `server_clock_offset_` is written before `next_reading_at_`, so a thread that sees a new
+  // `next_reading_at_` also sees the new offset. `server_clock_offset_` is never used
+  // uninitialized, because every connection reads the server's clock before it computes an expiry.
+  std::atomic<Offset> server_clock_offset_{};
   std::atomic<Clock::time_point> next_reading_at_{Clock::time_point::min()};
 };
 

@@ -17,16 +17,16 @@ constexpr nanoseconds max_reading_lag = milliseconds(2'100);
 
 // This host's wall clock can reveal that the server's clock has stalled. We allow for a skew of
 // `max_clock_skew` between the hosts, and ignore our wall clock if it is ahead by
-// `max_wall_correction` or more.
+// `max_wall_clock_lead` or more.
 constexpr nanoseconds max_clock_skew = milliseconds(500);
-constexpr nanoseconds max_wall_correction = seconds(10);
+constexpr nanoseconds max_wall_clock_lead = seconds(10);
 
 // How often the server's clock is read. Shortly after a suspension, every reading may be too low,
 // so the estimate uses the highest clock offset from both the current and the previous period of
-// `window_length`.
-constexpr seconds second_reading_delay{1};
+// `offset_window_length`.
+constexpr seconds delay_after_first_reading{1};
 constexpr seconds reading_interval{20};
-constexpr seconds window_length{60};
+constexpr seconds offset_window_length{60};
 
 // The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
 // because any program can write to the item.
@@ -47,15 +47,15 @@ std::uint64_t ClockReading::time_based_epoch() const noexcept {
   // host's clock is ahead of the reported second. A process id has at most 22 bits, which leaves
   // 238 values (steps) for that time difference.
   constexpr std::uint64_t process_id_range = 1ULL << 22U;
-  constexpr std::int64_t lag_step_count = 238;
-  constexpr milliseconds longest_lag(2'000);  // how far the server's reported time can lag
+  constexpr std::int64_t lag_bucket_count = 238;
+  constexpr milliseconds max_encoded_lag(2'000);  // how far the server's reported time can lag
   const auto reported_time = std::chrono::system_clock::time_point(seconds(time));
   const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - reported_time),
-                              milliseconds(0), longest_lag - milliseconds(1));
-  const auto lag_step =
-      static_cast<std::uint64_t>(lag.count() * lag_step_count / longest_lag.count());
+                              milliseconds(0), max_encoded_lag - milliseconds(1));
+  const auto lag_bucket =
+      static_cast<std::uint64_t>(lag.count() * lag_bucket_count / max_encoded_lag.count());
   return ClockReading{.time = time}.incarnation() +
-         static_cast<std::uint64_t>(pid) % process_id_range * lag_step_count + lag_step;
+         static_cast<std::uint64_t>(pid) % process_id_range * lag_bucket_count + lag_bucket;
 }
 
 bool ServerClock::add(const ClockReading& reading) {
@@ -63,43 +63,43 @@ bool ServerClock::add(const ClockReading& reading) {
   const std::int64_t server_start_time = reading.time - reading.uptime;
   const MutexLock lock(atfork_mutex);
   if (reading.sent_at <= last_reading_sent_at_) return false;
-  const bool is_first_since_start =
-      last_reading_sent_at_ == Clock::time_point::min() ||
-      server_start_time != last_reading_.time - last_reading_.uptime ||
-      reading.pid != last_reading_.pid;
+  const bool is_new_incarnation = last_reading_sent_at_ == Clock::time_point::min() ||
+                                  server_start_time != last_reading_.time - last_reading_.uptime ||
+                                  reading.pid != last_reading_.pid;
   last_reading_ = reading;
   last_reading_sent_at_ = reading.sent_at;
-  if (is_first_since_start) {
+  if (is_new_incarnation) {
     // The first reading may be too low because the server was just suspended, and there is no
     // earlier reading to compare it with. memcached's clock starts from its host's wall clock, so
     // use our own wall clock instead if it is slightly ahead of the reading.
     const auto now = Clock::now().time_since_epoch();
-    const Offset wall_offset = std::chrono::system_clock::now().time_since_epoch() - now +
-                               seconds(1) + max_clock_skew - max_reading_lag;
-    const bool use_wall_clock = wall_offset > offset && wall_offset < offset + max_wall_correction;
-    previous_window_max_offset_ = use_wall_clock ? wall_offset : offset;
+    const Offset wall_clock_offset = std::chrono::system_clock::now().time_since_epoch() - now +
+                                     seconds(1) + max_clock_skew - max_reading_lag;
+    const bool use_wall_clock =
+        wall_clock_offset > offset && wall_clock_offset < offset + max_wall_clock_lead;
+    previous_window_max_offset_ = use_wall_clock ? wall_clock_offset : offset;
     current_window_max_offset_ = offset;
     window_start_ = reading.sent_at;
-  } else if (reading.sent_at < window_start_ + window_length) {
+  } else if (reading.sent_at < window_start_ + offset_window_length) {
     current_window_max_offset_ = std::max(current_window_max_offset_, offset);
   } else {
     previous_window_max_offset_ = current_window_max_offset_;
     current_window_max_offset_ = offset;
     window_start_ = reading.sent_at;
   }
-  const bool was_due = is_first_since_start || needs_reading(reading.sent_at);
-  offset_.store(std::max(previous_window_max_offset_, current_window_max_offset_),
-                std::memory_order_relaxed);
-  if (!was_due) return false;
+  const bool was_reading_due = is_new_incarnation || needs_reading(reading.sent_at);
+  server_clock_offset_.store(std::max(previous_window_max_offset_, current_window_max_offset_),
+                             std::memory_order_relaxed);
+  if (!was_reading_due) return false;
   next_reading_at_.store(
-      reading.sent_at + (is_first_since_start ? second_reading_delay : reading_interval),
+      reading.sent_at + (is_new_incarnation ? delay_after_first_reading : reading_interval),
       std::memory_order_release);
   return true;
 }
 
 std::time_t ServerClock::expiry(milliseconds lease) const {
-  const nanoseconds now =
-      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
+  const nanoseconds now = Clock::now().time_since_epoch() +
+                          server_clock_offset_.load(std::memory_order_relaxed) + max_reading_lag;
   const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
   if (time <= max_absolute_expiry) return static_cast<std::time_t>(time);
   // From 2038 on, the expiry must be a TTL, which a suspension of the server can shorten.
@@ -112,22 +112,23 @@ std::int64_t ServerClock::lease_end_time(std::chrono::milliseconds lease) const 
 }
 
 std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& lifetime) const {
-  std::time_t item = expiry(lifetime.item);
+  std::time_t item_expiry = expiry(lifetime.item);
   std::int64_t end = 0;
   if (Entry* const entry = lifetime.holder.empty() ? nullptr : record.find(lifetime.holder)) {
     entry->end = end = lease_end_time(lifetime.lease);
   }
-  if (item > max_ttl) {
+  if (item_expiry > max_ttl) {
     // The item must not expire before the lease does, but the clock may have advanced between the
     // calls to expiry() and lease_end_time().
-    item = std::max(item, static_cast<std::time_t>(end));
+    item_expiry = std::max(item_expiry, static_cast<std::time_t>(end));
     // Never move the expiry earlier, because other holders rely on it.
-    item = std::max(item, static_cast<std::time_t>(std::min(record.expiry, max_absolute_expiry)));
-    record.expiry = item;
+    item_expiry = std::max(item_expiry,
+                           static_cast<std::time_t>(std::min(record.expiry, max_absolute_expiry)));
+    record.expiry = item_expiry;
   } else {
     record.expiry = 0;
   }
-  return item;
+  return item_expiry;
 }
 
 std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
@@ -144,8 +145,8 @@ bool ServerClock::seems_expired(std::int64_t expiry) const {
 }
 
 std::int64_t ServerClock::max_current_time() const {
-  const nanoseconds now =
-      Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + max_reading_lag;
+  const nanoseconds now = Clock::now().time_since_epoch() +
+                          server_clock_offset_.load(std::memory_order_relaxed) + max_reading_lag;
   return std::chrono::ceil<seconds>(now).count();
 }
 
@@ -154,9 +155,10 @@ milliseconds ServerClock::wall_clock_now() const {
       std::chrono::floor<milliseconds>(std::chrono::system_clock::now().time_since_epoch());
   if (next_reading_at_.load(std::memory_order_acquire) == Clock::time_point::min())
     return host_time;
-  constexpr milliseconds max_difference = seconds(5);
+  constexpr milliseconds max_host_server_skew = seconds(5);
   const milliseconds server_time = seconds(max_current_time()) - seconds(2);
-  return std::chrono::abs(host_time - server_time) <= max_difference ? host_time : server_time;
+  return std::chrono::abs(host_time - server_time) <= max_host_server_skew ? host_time
+                                                                           : server_time;
 }
 
 }  // namespace memcachedlock::detail

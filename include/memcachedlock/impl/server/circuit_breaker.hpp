@@ -90,13 +90,13 @@ class CircuitBreaker {
   struct Outage {
     std::shared_ptr<const SharedFailure> cause;
     Clock::time_point began{};
-    Clock::time_point failed_at{};
-    Clock::time_point probed_at{};
+    Clock::time_point last_failure_at{};
+    Clock::time_point last_probe_at{};
     Clock::duration auto_close_after{};
     Clock::duration half_open_period{};
     Clock::time_point half_open_until{};  // unset until a probe first shows a recovery
     // When a probe last closed the breaker, which ended the previous outage.
-    Clock::time_point previous_ended_at = Clock::time_point::min();
+    Clock::time_point previous_outage_ended_at = Clock::time_point::min();
     // How often close_all() had been called at the last failure. A later call closes the breaker.
     unsigned close_all_count_at_last_failure = 0;
   };

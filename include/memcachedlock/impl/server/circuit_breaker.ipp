@@ -25,7 +25,7 @@ CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcep
 CircuitBreaker::State CircuitBreaker::state_after_auto_close(const Outage& outage,
                                                              Clock::time_point now) const noexcept {
   const bool has_auto_closed =
-      now >= std::max(outage.failed_at, outage.probed_at) + outage.auto_close_after;
+      now >= std::max(outage.last_failure_at, outage.last_probe_at) + outage.auto_close_after;
   if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_counter_->count.load())
     state_.store(State::closed);
   return state_.load();
@@ -42,7 +42,7 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
   const auto outage = outage_.lock();
   if (state_after_auto_close(*outage, now) == State::closed) {
     outage->began = now;
-    outage->probed_at = outage->half_open_until = {};
+    outage->last_probe_at = outage->half_open_until = {};
   } else if (new_state == State::slow) {
     return;  // the breaker is already open, and `slow` must not replace a more severe state
   }
@@ -50,9 +50,9 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
   // The server is rejecting requests, so delay the first recovery check (probe) by recording that
   // one has just run. A probe only reads, so it can succeed while writes are still rejected (for
   // example, when memory is full). An immediate probe would then close the breaker too early.
-  if (new_state == State::refusing) outage->probed_at = now;
+  if (new_state == State::refusing) outage->last_probe_at = now;
   outage->cause.swap(failure);
-  outage->failed_at = now;
+  outage->last_failure_at = now;
   outage->auto_close_after = auto_close_after;
   outage->close_all_count_at_last_failure = close_all_counter_->count.load();
   state_.store(new_state);
@@ -61,8 +61,8 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
 void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) noexcept {
   const auto outage = outage_.lock();
   const State previous_state = state_after_auto_close(*outage, now);
-  outage->probed_at = began;
-  if (previous_state == State::closed || outage->failed_at > began) return;
+  outage->last_probe_at = began;
+  if (previous_state == State::closed || outage->last_failure_at > began) return;
 
   // The server seems to have recovered, so begin the half-open period, in which fail-open callers
   // still skip it. The length is chosen once per outage, so a further failure restarts the period
@@ -72,7 +72,7 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   if (previous_state != State::half_open) outage->half_open_until = now + outage->half_open_period;
   if (now < outage->half_open_until) return state_.store(State::half_open);
 
-  outage->previous_ended_at = now;
+  outage->previous_outage_ended_at = now;
   response_count_.store(0);
   failure_count_.store(0);
   state_.store(State::closed);
@@ -83,31 +83,32 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
 /// breaker too early costs callers another timeout and lets calls with and without the lock
 /// overlap. A server that has high latency but does not fail gets no backoff.
 Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) const noexcept {
-  constexpr milliseconds min_period{200};
-  constexpr milliseconds max_period{1'500};
+  constexpr milliseconds min_half_open_period{200};
+  constexpr milliseconds max_half_open_period{1'500};
   // The breaker opened because requests piled up at a slow server. A single probe cannot show
   // whether the server would now keep up with the full load, so wait the maximum.
-  if (state_.load() == State::slow) return max_period;
+  if (state_.load() == State::slow) return max_half_open_period;
 
   // Keep skipping the server only if the last outage was recent and the failure rate is high. A
   // recent outage alone does not indicate a bad server, because a busy client loses a packet every
   // few seconds even on a good network.
   constexpr std::chrono::seconds repeat_outage_window{3};
   constexpr unsigned min_responses_per_failure = 50;
-  const bool fails_often =
+  const bool is_failure_rate_high =
       response_count_.load() / std::max(failure_count_.load(), 1U) < min_responses_per_failure;
   const bool is_repeat_outage =
-      outage.began < outage.previous_ended_at + repeat_outage_window && fails_often;
+      outage.began < outage.previous_outage_ended_at + repeat_outage_window && is_failure_rate_high;
   if (!is_repeat_outage) return {};
 
-  return std::clamp<Clock::duration>(2 * outage.half_open_period, min_period, max_period);
+  return std::clamp<Clock::duration>(2 * outage.half_open_period, min_half_open_period,
+                                     max_half_open_period);
 }
 
 /// Returns when to test the server again. In the `refusing` state probes are infrequent, because
 /// each repeats costly work such as a TLS handshake. In the `half_open` state they are frequent, so
 /// that even a short stall of the server is noticed.
 Clock::time_point CircuitBreaker::next_probe_at() const noexcept {
-  const auto last_probe_at = outage_.lock()->probed_at;
+  const auto last_probe_at = outage_.lock()->last_probe_at;
   const State current_state = state_.load();
   if (current_state == State::refusing) return last_probe_at + milliseconds(250);
   return last_probe_at + milliseconds(current_state == State::half_open ? 20 : 50);

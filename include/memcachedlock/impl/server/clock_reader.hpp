@@ -19,7 +19,7 @@ class ClockReader {
   /// Keeps references to its arguments.
   ClockReader(const std::string& prefix, RestartTracker& tracker,
               SeenIncarnations& incarnations) noexcept
-      : prefix_(prefix), tracker_(tracker), incarnations_(incarnations) {}
+      : prefix_(prefix), restart_tracker_(tracker), incarnations_(incarnations) {}
 
   /// Returns the estimate of the server's clock, without contacting the server.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
@@ -37,7 +37,7 @@ class ClockReader {
 
  private:
   const std::string& prefix_;
-  RestartTracker& tracker_;
+  RestartTracker& restart_tracker_;
   SeenIncarnations& incarnations_;
   ServerClock clock_;
 };

@@ -13,10 +13,10 @@ ClockReading ClockReader::read(Connection& connection) {
   const bool is_new_connection = !connection.has_read_clock();
   const ClockReading reading = connection.read_clock();
   if (is_new_connection) incarnations_.note({connection.peer(), reading.incarnation()});
-  tracker_.note_reading(reading);
+  restart_tracker_.note_reading(reading);
 
-  const bool was_due = clock_.add(reading);
-  if (was_due) detect_flush(connection, reading, prefix_, tracker_);
+  const bool is_flush_check_due = clock_.add(reading);
+  if (is_flush_check_due) detect_flush(connection, reading, prefix_, restart_tracker_);
   return reading;
 }
 

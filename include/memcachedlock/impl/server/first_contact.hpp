@@ -25,12 +25,12 @@ class FirstContact {
  public:
   FirstContact(std::string server, const ClientOptions& options);
 
-  /// Runs the callback `contact`, which initializes or checks the server, in one thread at a time.
-  /// Returns true if this thread ran it. If another thread is already running its callback, waits
-  /// for the outcome. Returns false if that thread succeeds, and throws its error (naming `key`) if
-  /// it found the server unavailable. If it fails for another reason or takes too long, one of the
-  /// waiting threads runs its own callback.
-  bool run(const std::string& key, const std::function<void()>& contact);
+  /// Runs the callback `check_server`, which initializes or checks the server, in one thread at a
+  /// time. Returns true if this thread ran it. If another thread is already running its callback,
+  /// waits for the outcome. Returns false if that thread succeeds, and throws its error (naming
+  /// `key`) if it found the server unavailable. If it fails for another reason or takes too long,
+  /// one of the waiting threads runs its own callback.
+  bool run(const std::string& key, const std::function<void()>& check_server);
 
  private:
   struct Call {

@@ -12,22 +12,22 @@ FirstContact::FirstContact(std::string server, const ClientOptions& options)
     : server_name_(std::move(server)),
       max_wait_for_other_thread_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
-bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
+bool FirstContact::run(const std::string& key, const std::function<void()>& check_server) {
   const NoCancellation no_cancellation;
   const std::shared_ptr<Call> call = begin_or_await_call(key);
   if (!call) return false;
   struct CallGuard {
     FirstContact& owner;
-    const Call& own_call;
-    // The application's observer callback may call fork() while `contact` runs. The child must then
-    // not touch the mutex that it inherited.
+    const Call& guarded_call;
+    // The application's observer callback may call fork() while `check_server` runs. The child must
+    // then not touch the mutex that it inherited.
     unsigned process_generation_at_start = process_generation();
     ~CallGuard() {
-      if (process_generation_at_start == process_generation()) owner.end_call(own_call);
+      if (process_generation_at_start == process_generation()) owner.end_call(guarded_call);
     }
   } const guard{*this, *call};
   try {
-    contact();
+    check_server();
     return call->has_succeeded = true;
   } catch (const Unavailable& error) {
     if (error.server() == server_name_) call->unavailable_error = SharedFailure::of(error);

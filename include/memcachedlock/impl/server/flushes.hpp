@@ -12,8 +12,8 @@ namespace memcachedlock::detail {
 
 inline std::string flush_count_key(const std::string& prefix) { return prefix + "^flushes"; }
 
-inline std::optional<LegacyEpochItem> parse_legacy_epoch(const std::optional<Item>& metadata) {
-  return metadata ? LegacyEpochItem::parse(metadata->value) : std::nullopt;
+inline std::optional<LegacyEpochItem> parse_legacy_epoch(const std::optional<Item>& legacy_item) {
+  return legacy_item ? LegacyEpochItem::parse(legacy_item->value) : std::nullopt;
 }
 
 /// Checks whether the server was flushed, and passes its flush count to `tracker`. The same request

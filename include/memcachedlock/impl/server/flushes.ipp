@@ -11,20 +11,20 @@ namespace memcachedlock::detail {
 
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
                   RestartTracker& tracker) {
-  const std::string legacy_key = Key::epoch_item(prefix);
+  const std::string legacy_epoch_key = Key::epoch_item(prefix);
   const std::string metadata_key = Key::server_item(prefix);
 
   // The marker item records whether a lock was granted since the last restart or flush. Read it
   // after the server metadata, so that its value is at least as recent as the metadata.
   const std::string marker_key = prefix + std::string(granted_marker_name);
   const std::array<Connection::Write, 3> reads{
-      {{.key = legacy_key}, {.key = metadata_key}, {.key = marker_key}}};
+      {{.key = legacy_epoch_key}, {.key = metadata_key}, {.key = marker_key}}};
   std::array<Snapshot, 3> snapshots;
   connection.write_and_read(reads, metadata_key, snapshots);
 
-  const Snapshot& found = snapshots.front();
-  const auto legacy_epoch = parse_legacy_epoch(found.lock);
-  const ServerMetadata* const metadata = metadata_in(found);
+  const Snapshot& legacy_snapshot = snapshots.front();
+  const auto legacy_epoch = parse_legacy_epoch(legacy_snapshot.lock);
+  const ServerMetadata* const metadata = metadata_in(legacy_snapshot);
   const std::optional<Item>& marker = snapshots.back().lock;
   if (metadata != nullptr && marker && granted_marker_matches(marker->value, metadata->id))
     tracker.note_grant(metadata->id);

@@ -24,16 +24,18 @@ class ServerHealth {
   void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
-    return failed_at_.load() != Clock::time_point{};
+    return shared_failure_at_.load() != Clock::time_point{};
   }
   /// Must be called when the server has responded.
   void clear_shared_failure() noexcept {
-    if (has_shared_failure()) failed_at_.store({});
+    if (has_shared_failure()) shared_failure_at_.store({});
   }
 
   /// Keeps the background thread from renewing or removing entries on this server before `time`.
-  void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
-  [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
+  void pause_until(Clock::time_point time) noexcept { background_paused_until_.store(time); }
+  [[nodiscard]] Clock::time_point paused_until() const noexcept {
+    return background_paused_until_.load();
+  }
 
   /// Counts the fail-open calls that ran without their lock. The count is reset when a later
   /// successful acquire on this server is reported.
@@ -42,8 +44,8 @@ class ServerHealth {
  private:
   std::shared_ptr<const SharedFailure> shared_failure_ MCL_GUARDED_BY(atfork_mutex);
   // When `shared_failure_` was recorded, or zero if there is no current failure.
-  std::atomic<Clock::time_point> failed_at_{};
-  std::atomic<Clock::time_point> paused_until_{};
+  std::atomic<Clock::time_point> shared_failure_at_{};
+  std::atomic<Clock::time_point> background_paused_until_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -11,13 +11,13 @@ void ServerHealth::share_failure(const Error& error) {
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
   const MutexLock lock(atfork_mutex);
   shared_failure_.swap(failure);
-  failed_at_.store(Clock::now());
+  shared_failure_at_.store(Clock::now());
 }
 
 void ServerHealth::throw_if_shared_failure(std::string_view key) const {
   const FailFastScope* const scope = FailFastScope::current();
   if (scope == nullptr) return;
-  if (failed_at_.load() <= scope->time()) return;
+  if (shared_failure_at_.load() <= scope->time()) return;
   std::shared_ptr<const SharedFailure> failure;
   {
     const MutexLock lock(atfork_mutex);

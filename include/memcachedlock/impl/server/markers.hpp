@@ -34,15 +34,15 @@ namespace memcachedlock::detail {
 /// only the creator knows those, so only it may create the marker. Other clients may only increase
 /// the lease in an existing marker.
 enum class MarkerWriterRole { creator, other_client };
-/// Records that a lease of this length, granted before the server metadata `id` was created, may
-/// still be running.
-void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
+/// Records that a lease of this length, granted before the server metadata `metadata_id` was
+/// created, may still be running.
+void note_earlier_lease(Server& server, std::string_view key, std::uint64_t metadata_id,
                         std::chrono::milliseconds lease, MarkerWriterRole role);
 /// Returns the longest lease recorded by note_earlier_lease(), or nullopt if the creator of the
 /// metadata wrote no marker.
 [[nodiscard]] std::optional<std::chrono::milliseconds> earlier_lease(Server& server,
                                                                      std::string_view key,
-                                                                     std::uint64_t id);
+                                                                     std::uint64_t metadata_id);
 
 /// Records that at the server time `time`, the server metadata with the CAS id `cas` was marked as
 /// unconfirmed, so that the server granted no locks. Keeps an earlier time that is already recorded

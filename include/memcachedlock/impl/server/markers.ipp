@@ -6,8 +6,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-std::optional<MarkerValue> parse_marker(const Snapshot& found) {
-  return found.lock ? MarkerValue::parse(found.lock->value) : std::nullopt;
+std::optional<MarkerValue> parse_marker(const Snapshot& snapshot) {
+  return snapshot.lock ? MarkerValue::parse(snapshot.lock->value) : std::nullopt;
 }
 
 /// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. The
@@ -15,12 +15,12 @@ std::optional<MarkerValue> parse_marker(const Snapshot& found) {
 /// identifies, so it never reaches a server that has restarted since.
 Snapshot write_and_read_marker(Server& server, Connection::Write write, std::string_view key,
                                std::uint64_t incarnation = 0) {
-  const std::string item = server.options().prefix + std::string(write.key);
-  write.key = item;
+  const std::string item_key = server.options().prefix + std::string(write.key);
+  write.key = item_key;
   return server.execute(key, [&](Connection& connection) {
     server.clock_reader().read_if_new_connection(connection);
     return connection.write_and_read(
-        incarnation == connection.incarnation() ? write : Connection::Write{.key = item});
+        incarnation == connection.incarnation() ? write : Connection::Write{.key = item_key});
   });
 }
 
@@ -31,19 +31,19 @@ void update_marker(Server& server, std::string_view key, std::string_view name,
                    const ComputeNewValue& compute_new_value) {
   // Each failed attempt means that another client has written the marker.
   constexpr int max_tries = 16;
-  Snapshot found = write_and_read_marker(server, {.key = name}, key);
+  Snapshot snapshot = write_and_read_marker(server, {.key = name}, key);
   for (int tries = 0; tries < max_tries; ++tries) {
-    const std::optional<MarkerValue> next = compute_new_value(parse_marker(found));
-    if (!next) return;
-    found =
-        write_and_read_marker(server,
-                              {.key = name,
-                               .command = found.lock ? Server::Command::cas : Server::Command::add,
-                               .value = next->encode(),
-                               .cas = found.lock ? found.lock->cas : Cas{}},
-                              key, found.incarnation);
+    const std::optional<MarkerValue> new_value = compute_new_value(parse_marker(snapshot));
+    if (!new_value) return;
+    snapshot = write_and_read_marker(
+        server,
+        {.key = name,
+         .command = snapshot.lock ? Server::Command::cas : Server::Command::add,
+         .value = new_value->encode(),
+         .cas = snapshot.lock ? snapshot.lock->cas : Cas{}},
+        key, snapshot.incarnation);
     // Stop on success, or if the marker is missing because a full server did not store it.
-    if (found.matches_sent_value || !found.lock) return;
+    if (snapshot.matches_sent_value || !snapshot.lock) return;
   }
 }
 
@@ -53,11 +53,11 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
   if (!admission.needs_marker) return true;
 
   const CacheGeneration& cache_generation = admission.cache_generation;
-  const std::string marker_entry = granted_marker_text(cache_generation.metadata_id);
+  const std::string marker_text = granted_marker_text(cache_generation.metadata_id);
   const Connection::Write write{.key = granted_marker_name,
                                 .command = Server::Command::append_or_add,
-                                .log_ops = marker_entry,
-                                .value = marker_entry};
+                                .log_ops = marker_text,
+                                .value = marker_text};
   if (write_and_read_marker(server, write, key, cache_generation.incarnation).incarnation !=
       cache_generation.incarnation)
     return false;
@@ -74,29 +74,32 @@ Key granted_marker_key(const std::string& prefix) {
   return Key::from_item(prefix, prefix + std::string(granted_marker_name)).value();
 }
 
-void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
-                        MarkerWriterRole role) {
-  const MarkerValue new_value{id, static_cast<std::uint64_t>(lease.count())};
-  update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& found) {
-    const bool needs_write = found && found->subject == id ? found->number < new_value.number
-                                                           : role == MarkerWriterRole::creator;
+void note_earlier_lease(Server& server, std::string_view key, std::uint64_t metadata_id,
+                        milliseconds lease, MarkerWriterRole role) {
+  const MarkerValue new_value{metadata_id, static_cast<std::uint64_t>(lease.count())};
+  update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& old_value) {
+    const bool needs_write = old_value && old_value->subject == metadata_id
+                                 ? old_value->number < new_value.number
+                                 : role == MarkerWriterRole::creator;
     return needs_write ? std::optional(new_value) : std::nullopt;
   });
 }
 
-std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, std::uint64_t id) {
+std::optional<milliseconds> earlier_lease(Server& server, std::string_view key,
+                                          std::uint64_t metadata_id) {
   const auto marker =
       parse_marker(write_and_read_marker(server, {.key = earlier_marker_name}, key));
-  if (!marker || marker->subject != id) return std::nullopt;
+  if (!marker || marker->subject != metadata_id) return std::nullopt;
   return milliseconds(marker->number);
 }
 
 void write_unconfirmed_marker(Server& server, std::string_view key, std::uint64_t cas,
                               std::int64_t time) {
   const MarkerValue new_value{cas, static_cast<std::uint64_t>(time)};
-  update_marker(server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& found) {
-    return found && found->subject == cas ? std::nullopt : std::optional(new_value);
-  });
+  update_marker(
+      server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& old_value) {
+        return old_value && old_value->subject == cas ? std::nullopt : std::optional(new_value);
+      });
 }
 
 std::optional<MarkerValue> read_unconfirmed_marker(Server& server, std::string_view key) {

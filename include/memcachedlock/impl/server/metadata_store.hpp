@@ -40,17 +40,18 @@ void remove_metadata(Server& server, std::string_view key);
 
 /// Whether the metadata's server list was checked against the other servers, which is required
 /// before locks are granted.
-bool is_confirmed(const std::optional<VersionedMetadata>& versioned);
+bool is_confirmed(const std::optional<VersionedMetadata>& stored_metadata);
 /// Returns the metadata's id, or 0 if there is no metadata or this version cannot parse it.
-std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& versioned);
+std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& stored_metadata);
 /// Replaces the server metadata if it still has the CAS id `expected_cas`. Returns the metadata
 /// that the server has afterward. `key` appears only in errors.
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
                           const Cas& expected_cas);
-/// Applies `change` to the server metadata in a compare-and-swap loop, starting from `versioned`,
-/// until `change` has no further effect. `change` must therefore be idempotent. Does nothing if the
-/// server has no readable metadata. Throws Unavailable or ServerError.
-void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
+/// Applies `change` to the server metadata in a compare-and-swap loop, starting from
+/// `stored_metadata`, until `change` has no further effect. `change` must therefore be idempotent.
+/// Does nothing if the server has no readable metadata. Throws Unavailable or ServerError.
+void update_metadata(Server& server, const Key& key,
+                     std::optional<VersionedMetadata> stored_metadata,
                      const std::function<void(ServerMetadata&)>& change);
 /// Whether the comma-separated server list `list` contains `server`.
 bool list_contains_server(std::string_view list, std::string_view server);

@@ -19,20 +19,20 @@ constexpr std::time_t no_expiry = 0;
 /// Raises the fencing epoch and the longest lease in the legacy epoch item, which earlier library
 /// versions use instead of the server metadata, to the values in `metadata`. Uses compare-and-swap,
 /// because clients of those versions write that item too.
-void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
+void update_legacy_epoch(Connection& connection, const std::string& legacy_epoch_key,
                          const ServerMetadata& metadata, std::optional<Item> legacy_item) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
-    const auto found = parse_legacy_epoch(legacy_item);
-    if (!found ||
-        (found->fencing_epoch >= metadata.fencing_epoch && found->max_lease >= metadata.max_lease))
+    const auto old_value = parse_legacy_epoch(legacy_item);
+    if (!old_value || (old_value->fencing_epoch >= metadata.fencing_epoch &&
+                       old_value->max_lease >= metadata.max_lease))
       return;
-    const LegacyEpochItem next{std::max(found->fencing_epoch, metadata.fencing_epoch),
-                               std::max(found->max_lease, metadata.max_lease)};
+    const LegacyEpochItem new_value{std::max(old_value->fencing_epoch, metadata.fencing_epoch),
+                                    std::max(old_value->max_lease, metadata.max_lease)};
     legacy_item = connection
-                      .write_and_read({.key = legacy_key,
+                      .write_and_read({.key = legacy_epoch_key,
                                        .command = Command::cas,
-                                       .value = next.encode(),
+                                       .value = new_value.encode(),
                                        .expiry = no_expiry,
                                        .cas = legacy_item->cas})
                       .lock;
@@ -54,28 +54,31 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
                         const std::optional<Cas>& expected_cas,
                         std::optional<std::chrono::seconds> lifetime) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
-  const std::string legacy_key = Key::epoch_item(server.options().prefix);
+  const std::string legacy_epoch_key = Key::epoch_item(server.options().prefix);
   const std::string flushes_key = flush_count_key(server.options().prefix);
-  bool was_written = false;
+  bool is_writing_metadata = false;
   Snapshot result = server.execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
     // First create or read the item in which earlier library versions keep their fencing epoch,
     // because new metadata must start from the same value.
-    const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
-    const std::array<Connection::Write, 2> requests{
-        {{.key = legacy_key, .command = Command::add, .value = epoch, .expiry = no_expiry},
-         {.key = flushes_key,
-          .command = Command::add,
-          .value = std::to_string(reading.flushes),
-          .expiry = no_expiry}}};
-    std::array<Snapshot, 2> found;
-    connection.write_and_read(requests, {}, found);
-    std::optional<Item> legacy_item = found.front().lock;
-    if (found.front().matches_sent_value) legacy_item->value = epoch;
+    const std::string new_legacy_value =
+        LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
+    const std::array<Connection::Write, 2> requests{{{.key = legacy_epoch_key,
+                                                      .command = Command::add,
+                                                      .value = new_legacy_value,
+                                                      .expiry = no_expiry},
+                                                     {.key = flushes_key,
+                                                      .command = Command::add,
+                                                      .value = std::to_string(reading.flushes),
+                                                      .expiry = no_expiry}}};
+    std::array<Snapshot, 2> snapshots;
+    connection.write_and_read(requests, {}, snapshots);
+    std::optional<Item> legacy_item = snapshots.front().lock;
+    if (snapshots.front().matches_sent_value) legacy_item->value = new_legacy_value;
     // A CAS id of 0 means that compare-and-swap is disabled. Leave no items on such a server.
     if (legacy_item && legacy_item->cas.id == 0) {
-      connection.remove(legacy_key);
+      connection.remove(legacy_epoch_key);
       connection.remove(flushes_key);
       legacy_item.reset();
     }
@@ -83,9 +86,9 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
       reading.legacy_fencing_epoch = legacy_epoch->fencing_epoch;
 
     const auto metadata = make_metadata(reading, server.clock().max_current_time());
-    was_written = metadata && (!expected_cas || connection.is_cas_valid(*expected_cas));
+    is_writing_metadata = metadata && (!expected_cas || connection.is_cas_valid(*expected_cas));
     Connection::Write request{.key = metadata_key};
-    if (was_written) {
+    if (is_writing_metadata) {
       request.command = expected_cas ? Command::cas : Command::add;
       request.value = metadata->encode();
       request.expiry = lifetime ? server.clock().expiry(*lifetime) : no_expiry;
@@ -93,13 +96,14 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     }
     Snapshot snapshot = connection.write_and_read(request, metadata_key);
 
-    const bool has_valid_metadata = was_written && snapshot.metadata && snapshot.metadata->parsed;
+    const bool has_valid_metadata =
+        is_writing_metadata && snapshot.metadata && snapshot.metadata->parsed;
     if (has_valid_metadata)
-      update_legacy_epoch(connection, legacy_key, *snapshot.metadata->parsed,
+      update_legacy_epoch(connection, legacy_epoch_key, *snapshot.metadata->parsed,
                           std::move(legacy_item));
     return snapshot;
   });
-  if (was_written && !result.metadata) wait_for_flush();
+  if (is_writing_metadata && !result.metadata) wait_for_flush();
   return result;
 }
 
@@ -125,12 +129,12 @@ void raise_metadata_not_stored(Server& server, const Key& key) try {
   throw;
 }
 
-bool is_confirmed(const std::optional<VersionedMetadata>& versioned) {
-  return versioned && versioned->parsed && versioned->parsed->confirmed;
+bool is_confirmed(const std::optional<VersionedMetadata>& stored_metadata) {
+  return stored_metadata && stored_metadata->parsed && stored_metadata->parsed->confirmed;
 }
 
-std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& versioned) {
-  return versioned && versioned->parsed ? versioned->parsed->id : 0;
+std::uint64_t metadata_id_of(const std::optional<VersionedMetadata>& stored_metadata) {
+  return stored_metadata && stored_metadata->parsed ? stored_metadata->parsed->id : 0;
 }
 
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
@@ -140,21 +144,22 @@ Snapshot replace_metadata(Server& server, std::string_view key, const ServerMeta
       expected_cas);
 }
 
-void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
+void update_metadata(Server& server, const Key& key,
+                     std::optional<VersionedMetadata> stored_metadata,
                      const std::function<void(ServerMetadata&)>& change) {
   // Each failed attempt means that another client has changed the metadata.
   constexpr int max_tries = 64;
   const auto deadline = Clock::now() + 2 * server.options().operation_timeout;
-  for (int tries = 0; versioned && versioned->parsed; ++tries) {
-    ServerMetadata metadata = *versioned->parsed;
+  for (int tries = 0; stored_metadata && stored_metadata->parsed; ++tries) {
+    ServerMetadata metadata = *stored_metadata->parsed;
     change(metadata);
-    if (metadata == *versioned->parsed) return;
+    if (metadata == *stored_metadata->parsed) return;
     if (tries == max_tries) raise_metadata_not_stored(server, key);
     if (Clock::now() > deadline) {
       throw Unavailable(fmt::format("{} responds too slowly", server.name()), key.text(),
                         server.name());
     }
-    versioned = replace_metadata(server, key.text(), metadata, versioned->cas).metadata;
+    stored_metadata = replace_metadata(server, key.text(), metadata, stored_metadata->cas).metadata;
   }
 }
 

@@ -6,8 +6,8 @@ namespace memcachedlock::detail {
 
 void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
                               std::string_view excluded_id) const {
-  const std::size_t holders = record.holders();
-  for (std::size_t index = 0; index < holders; ++index) {
+  const std::size_t holder_count = record.holders();
+  for (std::size_t index = 0; index < holder_count; ++index) {
     const Entry& holder = record.entries[index];
     if (holder.confirmed || holder.acquisition_id == excluded_id) continue;
 
@@ -21,11 +21,11 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
 
     // The receiver gets only its own entry, because anyone who reads the id of another waiter
     // on the network could forge a grant to it.
-    Record holder_record;
-    holder_record.expiry = record.expiry;
-    holder_record.entries = {holder};
-    holder_record.hold = record.hold;
-    grant.record = holder_record.encode();
+    Record single_entry_record;
+    single_entry_record.expiry = record.expiry;
+    single_entry_record.entries = {holder};
+    single_entry_record.hold = record.hold;
+    grant.record = single_entry_record.encode();
     socket_.notify_waiter(holder, grant, options_.notify);
   }
 }

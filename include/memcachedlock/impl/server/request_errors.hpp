@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 class RequestErrors {
  public:
   RequestErrors(const ServerAddress& address, const std::string& name, const ClientOptions& options)
-      : address_(address), name_(name), options_(options) {}
+      : address_(address), server_name_(name), options_(options) {}
 
   /// Tries to find the cause of `failure`, which may involve probing the server over a separate
   /// connection. `has_responded_before` means that the server has responded as memcached before.
@@ -36,7 +36,7 @@ class RequestErrors {
 
  private:
   const ServerAddress& address_;
-  const std::string& name_;
+  const std::string& server_name_;
   const ClientOptions& options_;
 };
 

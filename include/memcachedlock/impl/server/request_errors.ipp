@@ -23,9 +23,9 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
     // A timeout on the first request may mean that the server speaks another protocol and is
     // waiting for more input. Testing for that takes time, so skip it if other requests are queued
     // behind this one (as a FailFastScope indicates).
-    const bool may_test_protocol =
+    const bool may_check_for_wrong_protocol =
         failure.did_first_request_time_out && !has_responded_before && !FailFastScope::is_active();
-    return may_test_protocol ? explain_outage(address_, options_) : std::nullopt;
+    return may_check_for_wrong_protocol ? explain_outage(address_, options_) : std::nullopt;
   }
   if (failure.kind == Kind::bad_response || !has_responded_before)
     return identify_service(address_, options_, options_.operation_timeout);
@@ -36,8 +36,8 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
 void RequestErrors::raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
                           std::string_view key) const {
   const auto server_error = [&](std::string_view text) {
-    return ServerError(fmt::format("{} {}{}", name_, text, key_suffix_for_message(key)),
-                       std::string(key), name_);
+    return ServerError(fmt::format("{} {}{}", server_name_, text, key_suffix_for_message(key)),
+                       std::string(key), server_name_);
   };
   if (failure.kind == Failure::Kind::misconfigured || failure.kind == Failure::Kind::auth_failed)
     throw server_error(failure.what());
@@ -57,9 +57,9 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
                                ? "; a Unix socket has no port, so remove \":0\""
                                : malformed_setting_hint("its path", address_.host);
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
-  return Unavailable(
-      fmt::format("{} is unavailable: {}{}{}", name_, cause, hint, key_suffix_for_message(key)),
-      std::string(key), name_);
+  return Unavailable(fmt::format("{} is unavailable: {}{}{}", server_name_, cause, hint,
+                                 key_suffix_for_message(key)),
+                     std::string(key), server_name_);
 }
 
 void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
@@ -74,8 +74,8 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
   throw Unavailable(
       fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
                   "slow, or raise ClientOptions::connections{}",
-                  name_, options_.connections, waited.count(), key_suffix_for_message(key)),
-      std::string(key), name_);
+                  server_name_, options_.connections, waited.count(), key_suffix_for_message(key)),
+      std::string(key), server_name_);
 }
 
 bool RequestErrors::is_costly_to_retry(const Failure& failure,

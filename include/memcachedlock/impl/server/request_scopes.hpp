@@ -8,12 +8,13 @@
 namespace memcachedlock::detail {
 
 /// Prevents timeouts from adding up when requests are queued. The scope declares that this thread's
-/// requests have been waiting since `time`, for example behind other threads or behind the earlier
-/// keys of a multi-key call. If another queued request to the same server has timed out since then,
-/// they fail immediately with the same error. Requests outside any scope are not affected.
+/// requests have been waiting since `queued_since`, for example behind other threads or behind the
+/// earlier keys of a multi-key call. If another queued request to the same server has timed out
+/// since then, they fail immediately with the same error. Requests outside any scope are not
+/// affected.
 class FailFastScope {
  public:
-  explicit FailFastScope(Clock::time_point time) noexcept;
+  explicit FailFastScope(Clock::time_point queued_since) noexcept;
   ~FailFastScope();
   FailFastScope(const FailFastScope&) = delete;
   FailFastScope& operator=(const FailFastScope&) = delete;
@@ -22,11 +23,11 @@ class FailFastScope {
   [[nodiscard]] static bool is_active() noexcept;
   /// Returns the innermost scope of the calling thread, or null if there is none.
   [[nodiscard]] static const FailFastScope* current() noexcept;
-  [[nodiscard]] Clock::time_point time() const noexcept { return time_; }
+  [[nodiscard]] Clock::time_point time() const noexcept { return queued_since_; }
 
  private:
-  const Clock::time_point time_;
-  const FailFastScope* const enclosing_;
+  const Clock::time_point queued_since_;
+  const FailFastScope* const enclosing_scope_;
 };
 
 class Server;
@@ -50,8 +51,8 @@ class CallerScope {
  private:
   virtual void start_probe(Server& /*server*/) const noexcept {}
 
-  const CallerKind caller_;
-  const CallerScope* const enclosing_;
+  const CallerKind caller_kind_;
+  const CallerScope* const enclosing_scope_;
 };
 
 }  // namespace memcachedlock::detail

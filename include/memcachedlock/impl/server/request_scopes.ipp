@@ -11,22 +11,23 @@ thread_local const CallerScope* innermost_caller_scope = nullptr;
 
 }  // namespace
 
-FailFastScope::FailFastScope(Clock::time_point time) noexcept
-    : time_(time), enclosing_(std::exchange(innermost_fail_fast_scope, this)) {}
+FailFastScope::FailFastScope(Clock::time_point queued_since) noexcept
+    : queued_since_(queued_since),
+      enclosing_scope_(std::exchange(innermost_fail_fast_scope, this)) {}
 
-FailFastScope::~FailFastScope() { innermost_fail_fast_scope = enclosing_; }
+FailFastScope::~FailFastScope() { innermost_fail_fast_scope = enclosing_scope_; }
 
 bool FailFastScope::is_active() noexcept { return innermost_fail_fast_scope != nullptr; }
 
 const FailFastScope* FailFastScope::current() noexcept { return innermost_fail_fast_scope; }
 
 CallerScope::CallerScope(CallerKind caller) noexcept
-    : caller_(caller), enclosing_(std::exchange(innermost_caller_scope, this)) {}
+    : caller_kind_(caller), enclosing_scope_(std::exchange(innermost_caller_scope, this)) {}
 
-CallerScope::~CallerScope() { innermost_caller_scope = enclosing_; }
+CallerScope::~CallerScope() { innermost_caller_scope = enclosing_scope_; }
 
 CallerKind CallerScope::current() noexcept {
-  return innermost_caller_scope != nullptr ? innermost_caller_scope->caller_
+  return innermost_caller_scope != nullptr ? innermost_caller_scope->caller_kind_
                                            : CallerKind::fail_closed;
 }
 

@@ -73,7 +73,7 @@ class RestartTracker {
   /// Records how many flushes the server has executed, and the longest lease of clients that run
   /// earlier library versions. Since 1.6.25, memcached may keep an item that is read during
   /// `flush_all` while it drops the locks, so metadata that predates a flush must be recreated.
-  void note_flushes(std::uint64_t flushes, std::chrono::milliseconds lease);
+  void note_flushes(std::uint64_t flushes, std::chrono::milliseconds legacy_max_lease);
   /// Whether the server was flushed after `metadata` was created. `flushes` is the server's current
   /// flush count.
   [[nodiscard]] static bool predates_last_flush(const ServerMetadata& metadata,
@@ -91,9 +91,9 @@ class RestartTracker {
   [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest_known_lease,
                                              const ClockReading& reading, std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch) const;
-  /// Returns `found` with its id, fencing epoch or longest lease corrected, or nullopt if it needs
-  /// no correction.
-  [[nodiscard]] std::optional<ServerMetadata> corrected(const ServerMetadata& found,
+  /// Returns `metadata` with its id, fencing epoch or longest lease corrected, or nullopt if it
+  /// needs no correction.
+  [[nodiscard]] std::optional<ServerMetadata> corrected(const ServerMetadata& metadata,
                                                         std::uint64_t cas,
                                                         std::chrono::milliseconds lease,
                                                         std::uint64_t incarnation) const;
@@ -107,11 +107,11 @@ class RestartTracker {
   /// Whether observe() needs the time of the server's last flush to decide if locks may have been
   /// lost recently. If so, the caller gets that time from Connection::read_last_flush(), after it
   /// has read the metadata.
-  [[nodiscard]] bool needs_last_flush_time(const ServerMetadata& found) const;
-  /// Whether `found`, requested at `sent_at`, is metadata that this client had already seen
+  [[nodiscard]] bool needs_last_flush_time(const ServerMetadata& metadata) const;
+  /// Whether `metadata`, requested at `sent_at`, is metadata that this client had already seen
   /// replaced by newer metadata. A restart or flush never brings old metadata back, so two
   /// different servers must be responding at this address.
-  [[nodiscard]] bool is_superseded_metadata(const ServerMetadata& found,
+  [[nodiscard]] bool is_superseded_metadata(const ServerMetadata& metadata,
                                             Clock::time_point sent_at) const;
   /// Whether the metadata was modified since it was last observed but still has the same id, which
   /// means that the server was not restarted or flushed. A different server list in such metadata
@@ -119,12 +119,12 @@ class RestartTracker {
   [[nodiscard]] bool was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const;
   /// Decides whether an acquire must wait after a restart or flush. The key may have had a holder
   /// whose lock was erased, and that holder's lease is assumed to be as long as `lease`.
-  /// `earlier_lease` can shorten the wait. It is the longest lease that any client reports having
-  /// used before the restart or flush (markers.hpp). If it is unset, the longest lease in the
-  /// server metadata is used instead.
+  /// `max_reported_lease` can shorten the wait. It is the longest lease that any client reports
+  /// having used before the restart or flush (markers.hpp). If it is unset, the longest lease in
+  /// the server metadata is used instead.
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
                                  Clock::time_point now,
-                                 std::optional<std::chrono::milliseconds> earlier_lease = {});
+                                 std::optional<std::chrono::milliseconds> max_reported_lease = {});
   /// Records that some client has been granted a lock since the metadata with this id was created,
   /// as shown by the item `^granted` (markers.hpp).
   void note_grant(std::uint64_t id);
@@ -154,30 +154,31 @@ class RestartTracker {
     Clock::time_point metadata_first_seen_at{};
     Clock::time_point generation_start{};  // latest possible time of the restart or flush
     Clock::time_point previous_metadata_last_seen_at{};  // when the previous metadata was last seen
-    std::chrono::milliseconds max_earlier_lease{0};  // longest lease before the restart or flush
-    std::chrono::milliseconds max_lease{0};          // longest lease seen or used so far
-    bool has_witnessed_restart = false;              // we used the server before it restarted
-    bool may_have_lost_locks = false;                // holders may try to restore erased locks
-    bool has_granted = false;  // a lock was granted since the restart or flush
+    std::chrono::milliseconds max_lease_before_restart{
+        0};                                  // longest lease before the restart or flush
+    std::chrono::milliseconds max_lease{0};  // longest lease seen or used so far
+    bool used_earlier_generation = false;    // we used the server before it restarted
+    bool may_have_lost_locks = false;        // holders may try to restore erased locks
+    bool has_granted_lock = false;           // a lock was granted since the restart or flush
     // An upper bound on the leases that were granted before the last restart or flush. Set when the
     // first acquire has finished waiting for those leases.
     std::optional<std::chrono::milliseconds> max_erased_lease;
-    std::uint64_t flushes = 0;                    // how many flushes the server has carried out
-    std::array<std::uint64_t, 8> previous_ids{};  // ring buffer of earlier metadata ids
-    std::size_t previous_id_count = 0;            // how many earlier metadata ids were seen
+    std::uint64_t flushes = 0;  // how many flushes the server has carried out
+    std::array<std::uint64_t, 8> previous_metadata_ids{};  // ring buffer of earlier metadata ids
+    std::size_t previous_metadata_count = 0;  // how many earlier metadata ids were seen
   };
 
   ObservedState copy_observed_state() const;
   void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(atfork_mutex);
   void estimate_generation_start() MCL_REQUIRES(atfork_mutex);
-  [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
+  [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds max_pause) const
       MCL_REQUIRES(atfork_mutex);
 
   const std::chrono::milliseconds restart_window_;
   // When the server last returned the metadata with the current id.
   Clock::time_point metadata_last_seen_at_ MCL_GUARDED_BY(atfork_mutex){};
   // The id that the server metadata had when this client last learned that a lock was granted.
-  std::uint64_t last_granted_metadata_id_ MCL_GUARDED_BY(atfork_mutex) = 0;
+  std::uint64_t metadata_id_at_last_grant_ MCL_GUARDED_BY(atfork_mutex) = 0;
   ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);  // the server's last reported time and uptime
   ObservedState observed_state_ MCL_GUARDED_BY(atfork_mutex);
 };

@@ -76,12 +76,12 @@ RestartTracker::ObservedState RestartTracker::copy_observed_state() const {
   return observed_state_;
 }
 
-void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
+void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds legacy_max_lease) {
   const MutexLock lock(atfork_mutex);
-  ObservedState& next = observed_state_;
-  next.flushes = flushes;
-  next.max_lease = std::max(next.max_lease, lease);
-  next.max_earlier_lease = std::max(next.max_earlier_lease, lease);
+  ObservedState& observed = observed_state_;
+  observed.flushes = flushes;
+  observed.max_lease = std::max(observed.max_lease, legacy_max_lease);
+  observed.max_lease_before_restart = std::max(observed.max_lease_before_restart, legacy_max_lease);
 }
 
 void RestartTracker::note_reading(const ClockReading& reading) {
@@ -99,22 +99,23 @@ void RestartTracker::note_metadata_seen(const ServerMetadata& metadata) {
 
 void RestartTracker::note_grant(std::uint64_t id) {
   const MutexLock lock(atfork_mutex);
-  last_granted_metadata_id_ = id;
-  if (id == observed_state_.id) observed_state_.has_granted = true;
+  metadata_id_at_last_grant_ = id;
+  if (id == observed_state_.id) observed_state_.has_granted_lock = true;
 }
 
 bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(atfork_mutex);
-  const ObservedState& current = observed_state_;
-  if (metadata.id == current.id) metadata_last_seen_at_ = Clock::now();
+  const ObservedState& observed = observed_state_;
+  if (metadata.id == observed.id) metadata_last_seen_at_ = Clock::now();
 
   // Also check that memcached has not restarted, because its items can survive a restart (option
   // -e).
   const bool is_unchanged =
-      metadata.id == current.id && cas == current.cas && incarnation == current.incarnation;
-  const bool records_longest_lease = std::max(lease, current.max_lease) <= metadata.max_lease;
-  return is_unchanged && records_longest_lease && !predates_last_flush(metadata, current.flushes);
+      metadata.id == observed.id && cas == observed.cas && incarnation == observed.incarnation;
+  const bool is_max_lease_up_to_date = std::max(lease, observed.max_lease) <= metadata.max_lease;
+  return is_unchanged && is_max_lease_up_to_date &&
+         !predates_last_flush(metadata, observed.flushes);
 }
 
 ServerMetadata RestartTracker::make_metadata(milliseconds longest_known_lease,
@@ -138,18 +139,18 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest_known_lease,
   return metadata;
 }
 
-std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& found,
+std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& metadata,
                                                         std::uint64_t cas, milliseconds lease,
                                                         std::uint64_t incarnation) const {
   const ObservedState observed = copy_observed_state();
-  ServerMetadata next = found;
-  next.max_lease = std::max({observed.max_lease, lease, found.max_lease});
+  ServerMetadata new_metadata = metadata;
+  new_metadata.max_lease = std::max({observed.max_lease, lease, metadata.max_lease});
 
   // Metadata that survived a flush needs a new id, or no client would notice that the locks are
   // gone.
-  if (predates_last_flush(found, observed.flushes)) {
-    next.id = make_metadata_id(observed.flushes);
-    return next;
+  if (predates_last_flush(metadata, observed.flushes)) {
+    new_metadata.id = make_metadata_id(observed.flushes);
+    return new_metadata;
   }
 
   // Raise a fencing epoch (the high-order part of fencing tokens) that is too low, because tokens
@@ -157,18 +158,18 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
   // if the metadata is older than what this client has seen. Metadata with another id needs an
   // epoch above the known one, because the CAS ids in its tokens may have started over
   // (PROTOCOL.md, "Rules of fencing tokens").
-  if (observed.is_newer_than(found, cas, incarnation)) {
-    next.fencing_epoch = observed.fencing_epoch + (found.id != observed.id ? 1 : 0);
-    return next;
+  if (observed.is_newer_than(metadata, cas, incarnation)) {
+    new_metadata.fencing_epoch = observed.fencing_epoch + (metadata.id != observed.id ? 1 : 0);
+    return new_metadata;
   }
 
-  if (found.max_lease < next.max_lease) return next;
+  if (metadata.max_lease < new_metadata.max_lease) return new_metadata;
   return std::nullopt;
 }
 
-bool RestartTracker::needs_last_flush_time(const ServerMetadata& found) const {
+bool RestartTracker::needs_last_flush_time(const ServerMetadata& metadata) const {
   const MutexLock lock(atfork_mutex);
-  return observed_state_.id == 0 && last_granted_metadata_id_ != found.id &&
+  return observed_state_.id == 0 && metadata_id_at_last_grant_ != metadata.id &&
          reading_.uptime >= min_uptime_without_pause.count();
 }
 
@@ -211,9 +212,9 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
     // for a full lease under RestartGuard::known. A client that saw the previous metadata only
     // during its first 1.5 s (the restart pause) is still treated as new.
     if (metadata_last_seen_at_ >= end_of_pause(restart_window_))
-      observed_state_.has_witnessed_restart = true;
-    observed_state_.previous_ids.at(observed_state_.previous_id_count++ %
-                                    observed_state_.previous_ids.size()) =
+      observed_state_.used_earlier_generation = true;
+    observed_state_.previous_metadata_ids.at(observed_state_.previous_metadata_count++ %
+                                             observed_state_.previous_metadata_ids.size()) =
         observed_state_.id;  // for is_superseded_metadata()
   }
 
@@ -224,9 +225,9 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
   observed_state_.generation_start = observed_state_.metadata_first_seen_at = now;
   observed_state_.previous_metadata_last_seen_at = std::exchange(metadata_last_seen_at_, now);
 
-  observed_state_.has_granted = last_granted_metadata_id_ == id;
+  observed_state_.has_granted_lock = metadata_id_at_last_grant_ == id;
   observed_state_.max_erased_lease.reset();
-  observed_state_.max_earlier_lease = observed_state_.max_lease;
+  observed_state_.max_lease_before_restart = observed_state_.max_lease;
 }
 
 /// Shortens the wait after a restart or flush by counting it from when the new metadata was
@@ -239,26 +240,26 @@ void RestartTracker::estimate_generation_start() {
     return;
 
   // Cap the age, because a larger one could overflow the clock's nanoseconds.
-  constexpr std::chrono::seconds max_age = std::chrono::hours(24 * 365);
-  constexpr std::chrono::seconds rounding_margin{2};
+  constexpr std::chrono::seconds max_metadata_age = std::chrono::hours(24 * 365);
+  constexpr std::chrono::seconds max_clock_rounding{2};
   const Clock::time_point created_at =
       reading_.received_at -
-      std::min(std::chrono::seconds(reading_.time - observed_state_.created_at), max_age);
-  if (!observed_state_.has_witnessed_restart ||
-      created_at - rounding_margin > observed_state_.previous_metadata_last_seen_at)
+      std::min(std::chrono::seconds(reading_.time - observed_state_.created_at), max_metadata_age);
+  if (!observed_state_.used_earlier_generation ||
+      created_at - max_clock_rounding > observed_state_.previous_metadata_last_seen_at)
     observed_state_.generation_start = std::min(observed_state_.generation_start, created_at);
 }
 
 /// Returns when the period ends in which only earlier holders may lock after a restart or flush.
 /// Once any client has been granted a new lock, those holders may no longer restore theirs, so the
 /// period is over for all clients.
-Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
-  if (!observed_state_.may_have_lost_locks || observed_state_.has_granted) return {};
-  return observed_state_.generation_start + std::min(pause, limit);
+Clock::time_point RestartTracker::end_of_pause(milliseconds max_pause) const {
+  if (!observed_state_.may_have_lost_locks || observed_state_.has_granted_lock) return {};
+  return observed_state_.generation_start + std::min(pause, max_pause);
 }
 
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
-                                 std::optional<milliseconds> earlier_lease) {
+                                 std::optional<milliseconds> max_reported_lease) {
   const MutexLock lock(atfork_mutex);
   Admission admission{.is_admitted = true,
                       .fencing_epoch = observed_state_.fencing_epoch,
@@ -267,16 +268,16 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 
   // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
   // until the time reserved for that (the restart pause) is over.
-  admission.needs_marker = !observed_state_.has_granted && now >= end_of_pause(pause);
+  admission.needs_marker = !observed_state_.has_granted_lock && now >= end_of_pause(pause);
   admission.is_after_restart_or_flush =
-      observed_state_.has_witnessed_restart || was_created_after_flush(observed_state_.id);
+      observed_state_.used_earlier_generation || was_created_after_flush(observed_state_.id);
 
   // With RestartGuard::known, only a client that used the server before the restart waits for the
   // full lease. A new client cannot tell a restart from the server's first start, so it waits only
   // for the short restart pause.
   admission.is_restart_pause =
       guard == RestartGuard::pause ||
-      (guard == RestartGuard::known && !observed_state_.has_witnessed_restart);
+      (guard == RestartGuard::known && !observed_state_.used_earlier_generation);
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(restart_window_);
   } else {
@@ -284,9 +285,10 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     // the restart or flush can have erased. That limit is frozen once the first acquire has
     // finished waiting, because a longer lease that appears afterward belongs to a new lock.
     std::optional<milliseconds>& max_erased_lease = observed_state_.max_erased_lease;
-    if (max_erased_lease && earlier_lease)
+    if (max_erased_lease && max_reported_lease)
       max_erased_lease =
-          std::min(*max_erased_lease, std::max(observed_state_.max_earlier_lease, *earlier_lease));
+          std::min(*max_erased_lease,
+                   std::max(observed_state_.max_lease_before_restart, *max_reported_lease));
 
     // The key's holder from before the restart may have had the same lease. If it is suspended, it
     // cannot restore its lock, so wait until that lease has expired.
@@ -305,13 +307,13 @@ std::uint64_t RestartTracker::id() const {
   return observed_state_.id;
 }
 
-bool RestartTracker::is_superseded_metadata(const ServerMetadata& found,
+bool RestartTracker::is_superseded_metadata(const ServerMetadata& metadata,
                                             Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
-  const ObservedState& current = observed_state_;
-  return found.id != current.id && sent_at > current.metadata_first_seen_at &&
-         std::find(current.previous_ids.begin(), current.previous_ids.end(), found.id) !=
-             current.previous_ids.end();
+  const ObservedState& observed = observed_state_;
+  return metadata.id != observed.id && sent_at > observed.metadata_first_seen_at &&
+         std::find(observed.previous_metadata_ids.begin(), observed.previous_metadata_ids.end(),
+                   metadata.id) != observed.previous_metadata_ids.end();
 }
 
 bool RestartTracker::was_modified_without_reset(std::uint64_t id, std::uint64_t cas) const {

@@ -40,9 +40,10 @@ class RoundTripTimes {
 
     // Cap the increase, so that one slow response after an idle period cannot dominate the
     // estimate.
-    constexpr std::chrono::milliseconds max_increase{3};
+    constexpr std::chrono::milliseconds max_smoothed_increase{3};
     const auto since_last_response = now - last_response_at_.exchange(now, relaxed);
-    const auto allowed_increase = std::min<Clock::duration>(since_last_response / 10, max_increase);
+    const auto allowed_increase =
+        std::min<Clock::duration>(since_last_response / 10, max_smoothed_increase);
     smoothed_duration_.store(std::min(now - began, smoothed() + allowed_increase), relaxed);
   }
 

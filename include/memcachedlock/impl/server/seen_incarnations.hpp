@@ -32,12 +32,13 @@ class SeenIncarnations {
   using Incarnations = std::vector<ServerIncarnation>;
 
   void note(const ServerIncarnation& incarnation) {
-    constexpr std::size_t max_tracked = 8;
+    constexpr std::size_t max_incarnations = 8;
     update([&](History& history) {
       std::erase_if(history.running, [&](const auto& candidate) {
         return candidate.address == incarnation.address;
       });
-      if (history.running.size() == max_tracked) history.running.erase(history.running.begin());
+      if (history.running.size() == max_incarnations)
+        history.running.erase(history.running.begin());
       history.running.push_back(incarnation);
       history.last = incarnation;
     });
@@ -79,14 +80,14 @@ class SeenIncarnations {
   /// Applies the change by copy-on-write, because memory must not be allocated or freed under
   /// `atfork_mutex`.
   template <class HistoryMutator>
-  void update(const HistoryMutator& apply) {
+  void update(const HistoryMutator& mutate) {
     for (;;) {
-      const auto before = current_history();
-      History copy = before ? *before : History();
-      apply(copy);
-      auto next = std::make_shared<const History>(std::move(copy));
+      const auto old_history = current_history();
+      History copy = old_history ? *old_history : History();
+      mutate(copy);
+      auto new_history = std::make_shared<const History>(std::move(copy));
       const MutexLock lock(atfork_mutex);
-      if (history_ == before) return history_.swap(next);
+      if (history_ == old_history) return history_.swap(new_history);
     }
   }
 

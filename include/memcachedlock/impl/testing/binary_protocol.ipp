@@ -24,16 +24,16 @@ class RequestHandler {
     switch (request_.opcode) {
       case Opcode::set:
       case Opcode::set_quiet:
-        return write(Verb::set, "set", not_stored);
+        return write(StorageVerb::set, "set", not_stored);
       case Opcode::add:
       case Opcode::add_quiet:
-        return write(Verb::add, "add", key_exists);
+        return write(StorageVerb::add, "add", key_exists);
       case Opcode::replace:
       case Opcode::replace_quiet:
-        return write(Verb::replace, "replace", not_found);
+        return write(StorageVerb::replace, "replace", not_found);
       case Opcode::append:
       case Opcode::append_quiet:
-        return write(Verb::append, "append", not_stored);
+        return write(StorageVerb::append, "append", not_stored);
       case Opcode::get_key:
       case Opcode::get_key_quiet:
         return get();
@@ -92,12 +92,13 @@ class RequestHandler {
 
   /// Executes a storage command. A request with a nonzero CAS ID is treated as `cas`, regardless of
   /// its opcode.
-  ExecutedCommand write(Verb verb, const char* command_name, ErrorStatus error_if_not_stored) {
+  ExecutedCommand write(StorageVerb verb, const char* command_name,
+                        ErrorStatus error_if_not_stored) {
     const bool is_cas = request_.cas != 0;
     // The extras contain the flags in the upper 32 bits and the expiry in the lower 32 bits.
     const std::uint64_t extras = from_big_endian(request_.extras);
     const StoreResult result =
-        store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
+        store_.write({is_cas ? StorageVerb::cas : verb, request_.key, request_.value,
                       static_cast<std::uint32_t>(extras >> 32U), static_cast<std::uint32_t>(extras),
                       request_.cas});
     if (result == StoreResult::stored && !is_quiet()) respond({.cas = store_.last_cas()});
@@ -114,8 +115,8 @@ class RequestHandler {
 
 }  // namespace
 
-std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
-                                              std::string& output) {
+std::optional<ExecutedCommand> execute_next_binary_command(Store& store, std::string& input,
+                                                           std::string& output) {
   std::optional<Packet> request = Packet::take(input);
   if (!request) return std::nullopt;
   return RequestHandler(store, *std::move(request), output).execute();

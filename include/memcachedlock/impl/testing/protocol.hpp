@@ -34,8 +34,9 @@ inline std::string_view to_string(StoreResult result) {
 /// `output`. They return nullopt if the command is still incomplete. A multi-key `get` advances by
 /// one key per call, because memcached does not read several keys atomically, so other clients'
 /// commands may run in between. Both functions report commands by their names in the text protocol.
-std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output);
-std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
-                                              std::string& output);
+std::optional<ExecutedCommand> execute_next_text_command(Store& store, std::string& input,
+                                                         std::string& output);
+std::optional<ExecutedCommand> execute_next_binary_command(Store& store, std::string& input,
+                                                           std::string& output);
 
 }  // namespace memcachedlock::model

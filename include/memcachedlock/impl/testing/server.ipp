@@ -43,11 +43,12 @@ std::string make_private_directory() {
 /// not wait for leases from before a restart to expire (the restart guard). This is safe only
 /// before the test server's first restart, because no earlier lease can exist then.
 void backdate_metadata(model::Store& store, const model::ExecutedCommand& command) {
-  model::Item* const stored = command.result.empty() ? nullptr : store.peek(command.key);
-  auto metadata = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
+  model::Item* const stored_item = command.result.empty() ? nullptr : store.peek(command.key);
+  auto metadata =
+      stored_item != nullptr ? detail::ServerMetadata::parse(stored_item->value) : std::nullopt;
   if (!metadata) return;
   metadata->created_at = 0;
-  stored->value = metadata->encode();
+  stored_item->value = metadata->encode();
 }
 
 /// Removes all holders of the lock by appending a removal operation for each to the key's record.
@@ -61,7 +62,7 @@ bool remove_all_holders(model::Store& store, const Key& key) {
     const detail::Entry& holder = record->entries[index];
     detail::append_removal_op(log_ops, holder.acquisition_id, holder.count);
   }
-  store.write({model::Verb::append, key.item(), std::move(log_ops)});
+  store.write({model::StorageVerb::append, key.item(), std::move(log_ops)});
   return true;
 }
 
@@ -96,7 +97,7 @@ class Server::State {
     model::StartupConfig startup{
         .pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
         .time = now / second};
-    if (std::exchange(has_started, true)) {
+    if (std::exchange(was_started_before, true)) {
       socket_server.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
       constexpr int initial_uptime_seconds = 60;
@@ -116,7 +117,7 @@ class Server::State {
   const std::string address = directory + "/socket";
   const unsigned creator_process_generation = detail::process_generation();
   std::mutex mutex;
-  bool has_started = false;  // `mutex` guards this member and `socket_server`
+  bool was_started_before = false;  // `mutex` guards this member and `socket_server`
   std::optional<model::SocketServer> socket_server;
 };
 
@@ -157,8 +158,9 @@ bool Server::take_away(std::string_view key, std::string_view scope, std::string
   const bool was_paused = server.is_paused();
   server.pause();
   bool was_held = remove_all_holders(server.store(), lock_key);
-  for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
-    was_held = remove_all_holders(server.store(), lock_key.copy(prefix, number)) || was_held;
+  for (int replica_rank = 1; replica_rank < static_cast<int>(detail::max_replicas);
+       ++replica_rank) {
+    was_held = remove_all_holders(server.store(), lock_key.copy(prefix, replica_rank)) || was_held;
   }
   if (!was_paused) server.resume();
   return was_held;

@@ -13,7 +13,8 @@ class Session {
 
   void receive(std::string_view bytes) {
     if (protocol_handler_ == nullptr)
-      protocol_handler_ = bytes.starts_with('\x80') ? advance_binary : advance_text;
+      protocol_handler_ =
+          bytes.starts_with('\x80') ? execute_next_binary_command : execute_next_text_command;
     input_ += bytes;
   }
 
@@ -21,9 +22,9 @@ class Session {
   /// needed or the client has quit.
   std::optional<ExecutedCommand> advance() {
     if (has_quit_) return std::nullopt;
-    std::optional<ExecutedCommand> executed = protocol_handler_(store_, input_, output_);
-    has_quit_ = executed && executed->command == "quit";
-    return executed;
+    std::optional<ExecutedCommand> executed_command = protocol_handler_(store_, input_, output_);
+    has_quit_ = executed_command && executed_command->command == "quit";
+    return executed_command;
   }
 
   [[nodiscard]] std::string take_output() { return std::exchange(output_, {}); }
@@ -40,7 +41,7 @@ class Session {
  private:
   Store& store_;
   // The protocol handler, text or binary, which is selected by the first byte received.
-  decltype(&advance_text) protocol_handler_ = nullptr;
+  decltype(&execute_next_text_command) protocol_handler_ = nullptr;
   std::string input_;
   std::string output_;
   bool has_quit_ = false;

@@ -21,7 +21,7 @@ class SocketServer {
   using CommandHook = std::function<void(Store&, const ExecutedCommand&)>;
 
   /// Listens on `path`. The server starts paused, and serves no requests until resume() is called.
-  SocketServer(std::string path, StartupConfig startup, CommandHook after_command);
+  SocketServer(std::string path, StartupConfig startup, CommandHook after_command_hook);
   ~SocketServer();
   SocketServer(const SocketServer&) = delete;
   SocketServer& operator=(const SocketServer&) = delete;
@@ -51,8 +51,8 @@ class SocketServer {
   bool serve(Connection& connection);
 
   const std::string path_;
-  const CommandHook after_command_;
-  const std::chrono::steady_clock::time_point started_ = std::chrono::steady_clock::now();
+  const CommandHook after_command_hook_;
+  const std::chrono::steady_clock::time_point started_at_ = std::chrono::steady_clock::now();
   Store store_;
   const detail::Descriptor stop_event_fd_;
   const detail::Descriptor listener_;

@@ -27,9 +27,9 @@ constexpr int socket_flags = SOCK_NONBLOCK | SOCK_CLOEXEC;
 
 }  // namespace
 
-SocketServer::SocketServer(std::string path, StartupConfig startup, CommandHook after_command)
+SocketServer::SocketServer(std::string path, StartupConfig startup, CommandHook after_command_hook)
     : path_(std::move(path)),
-      after_command_(std::move(after_command)),
+      after_command_hook_(std::move(after_command_hook)),
       store_(startup),
       stop_event_fd_(throw_if_failed(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))),
       listener_(throw_if_failed(socket(AF_UNIX, SOCK_STREAM | socket_flags, 0))) {
@@ -56,7 +56,7 @@ void SocketServer::resume() {
 }
 
 Store& SocketServer::store() {
-  store_.set_clock((std::chrono::steady_clock::now() - started_) / std::chrono::seconds(1));
+  store_.set_clock((std::chrono::steady_clock::now() - started_at_) / std::chrono::seconds(1));
   return store_;
 }
 
@@ -93,16 +93,17 @@ bool SocketServer::serve(Connection& connection) {
     return false;
   }
   if (!bytes.empty()) {
-    Store& items = store();
+    Store& updated_store = store();
     connection.session.receive(bytes);
-    while (const auto executed = connection.session.advance()) after_command_(items, *executed);
+    while (const auto executed_command = connection.session.advance())
+      after_command_hook_(updated_store, *executed_command);
     connection.unsent_output += connection.session.take_output();
   }
   // A failed send() is ignored, so that the next iteration still reads the remaining commands of a
   // client that has disconnected.
-  const ssize_t sent = send(connection.socket.get(), connection.unsent_output.data(),
-                            connection.unsent_output.size(), MSG_NOSIGNAL);
-  if (sent > 0) connection.unsent_output.erase(0, static_cast<std::size_t>(sent));
+  const ssize_t bytes_sent = send(connection.socket.get(), connection.unsent_output.data(),
+                                  connection.unsent_output.size(), MSG_NOSIGNAL);
+  if (bytes_sent > 0) connection.unsent_output.erase(0, static_cast<std::size_t>(bytes_sent));
   return !connection.session.has_quit();
 }
 

@@ -24,13 +24,13 @@ struct StartupConfig {
   std::int64_t age = 0;  ///< Initial uptime, in seconds.
 };
 
-enum class Verb { set, add, replace, append, cas };
+enum class StorageVerb { set, add, replace, append, cas };
 enum class StoreResult { stored, not_stored, exists, not_found };
 
 /// A storage command. As in memcached's protocols, `expiry` is a TTL in seconds if it is at most 30
 /// days, and otherwise a Unix time.
 struct Write {
-  Verb verb = Verb::set;
+  StorageVerb verb = StorageVerb::set;
   std::string key;
   std::string value = {};
   std::uint32_t flags = 0;
@@ -69,7 +69,7 @@ class Store {
   std::uint64_t last_cas_;
   // The `oldest` field of `stats settings`: the second before the last flush, on memcached's
   // internal clock, which starts 60 s ahead of the uptime. It is 0 if there has been no flush.
-  std::int64_t last_flush_time_ = 0;
+  std::int64_t oldest_setting_ = 0;
   bool shows_settings_ = true;
   std::map<std::string, Item> items_;
   std::map<std::string, std::uint64_t> counters_;

@@ -11,10 +11,10 @@ Store::Store(StartupConfig startup)
 }
 
 Item* Store::peek(const std::string& key) {
-  const auto found = items_.find(key);
-  if (found == items_.end()) return nullptr;
-  if (found->second.expiry == 0 || found->second.expiry > time_) return &found->second;
-  items_.erase(found);
+  const auto it = items_.find(key);
+  if (it == items_.end()) return nullptr;
+  if (it->second.expiry == 0 || it->second.expiry > time_) return &it->second;
+  items_.erase(it);
   return nullptr;
 }
 
@@ -22,27 +22,27 @@ StoreResult Store::write(Write request) {
   count("cmd_set");
   Item* const item = peek(request.key);
   switch (request.verb) {
-    case Verb::set:
+    case StorageVerb::set:
       break;
-    case Verb::add:
+    case StorageVerb::add:
       if (item != nullptr) return StoreResult::not_stored;
       break;
-    case Verb::replace:
+    case StorageVerb::replace:
       if (item == nullptr) return StoreResult::not_stored;
       break;
-    case Verb::append:
+    case StorageVerb::append:
       if (item == nullptr) return StoreResult::not_stored;
       item->value += request.value;
       item->cas = ++last_cas_;
       return StoreResult::stored;
-    case Verb::cas:
+    case StorageVerb::cas:
       if (item == nullptr) return StoreResult::not_found;
       if (item->cas == request.cas) break;
       count("cas_badval");
       return StoreResult::exists;
   }
-  constexpr std::int64_t thirty_days = 2'592'000;
-  const bool is_relative = request.expiry > 0 && request.expiry <= thirty_days;
+  constexpr std::int64_t max_ttl_seconds = 2'592'000;
+  const bool is_relative = request.expiry > 0 && request.expiry <= max_ttl_seconds;
   items_[request.key] = {std::move(request.value), request.flags,
                          request.expiry + (is_relative ? time_ : 0), ++last_cas_};
   return StoreResult::stored;
@@ -62,7 +62,7 @@ bool Store::remove(const std::string& key) {
 
 void Store::flush() {
   count("cmd_flush");
-  last_flush_time_ = uptime() + 59;
+  oldest_setting_ = uptime() + 59;
   items_.clear();
 }
 
@@ -71,13 +71,13 @@ void Store::reset_statistics() {
 }
 
 std::int64_t Store::uptime() const {
-  constexpr std::int64_t initial_uptime = 2;
-  return initial_uptime + startup_.age + time_ - startup_.time;
+  constexpr std::int64_t min_reported_uptime = 2;
+  return min_reported_uptime + startup_.age + time_ - startup_.time;
 }
 
 std::map<std::string, std::string> Store::statistics(std::string_view stats_group) const {
   if (stats_group == "settings" && shows_settings_)
-    return {{"oldest", std::to_string(last_flush_time_)}};
+    return {{"oldest", std::to_string(oldest_setting_)}};
   if (!stats_group.empty()) return {};
   std::map<std::string, std::string> stats{{"pid", std::to_string(startup_.pid)},
                                            {"time", std::to_string(time_)},

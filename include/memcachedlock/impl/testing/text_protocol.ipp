@@ -30,13 +30,13 @@ Number parse_number(std::string_view word) {
 
 /// Returns the verb if `words` is a storage command, which has the form COMMAND KEY FLAGS EXPIRY
 /// SIZE, followed by the CAS ID for `cas`.
-std::optional<Verb> verb_of(const Words& words) {
-  if (words.size() == 6 && words[0] == "cas") return Verb::cas;
+std::optional<StorageVerb> storage_verb_of(const Words& words) {
+  if (words.size() == 6 && words[0] == "cas") return StorageVerb::cas;
   if (words.size() != 5) return std::nullopt;
-  if (words[0] == "set") return Verb::set;
-  if (words[0] == "add") return Verb::add;
-  if (words[0] == "replace") return Verb::replace;
-  if (words[0] == "append") return Verb::append;
+  if (words[0] == "set") return StorageVerb::set;
+  if (words[0] == "add") return StorageVerb::add;
+  if (words[0] == "replace") return StorageVerb::replace;
+  if (words[0] == "append") return StorageVerb::append;
   return std::nullopt;
 }
 
@@ -79,48 +79,51 @@ std::string respond_to(Store& store, const Words& words) {
 
 }  // namespace
 
-std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output) {
+std::optional<ExecutedCommand> execute_next_text_command(Store& store, std::string& input,
+                                                         std::string& output) {
   const std::size_t line_length = input.find("\r\n");
   if (line_length == std::string::npos) return std::nullopt;
   Words words = words_of({input.data(), line_length});
-  ExecutedCommand executed{std::string(words.empty() ? "" : words[0]),
-                           std::string(words.size() < 2 ? "" : words[1])};
-  std::size_t consumed = line_length + 2;
+  ExecutedCommand executed_command{std::string(words.empty() ? "" : words[0]),
+                                   std::string(words.size() < 2 ? "" : words[1])};
+  std::size_t command_length = line_length + 2;
 
-  if ((executed.command == "get" || executed.command == "gets") && words.size() >= 2) {
-    output += format_value_response(store, executed.key, executed.command == "gets");
+  if ((executed_command.command == "get" || executed_command.command == "gets") &&
+      words.size() >= 2) {
+    output +=
+        format_value_response(store, executed_command.key, executed_command.command == "gets");
     if (words.size() == 2) {
       output += "END\r\n";
-      input.erase(0, consumed);
+      input.erase(0, command_length);
     } else {
       // Remove only this key, so that the next call reads the remaining keys.
       input.erase(static_cast<std::size_t>(words[1].data() - input.data()),
-                  executed.key.size() + 1);
+                  executed_command.key.size() + 1);
     }
-    return executed;
+    return executed_command;
   }
 
   const bool is_quiet = words.size() > 1 && words.back() == "noreply";
   if (is_quiet) words.pop_back();
   std::string response;
-  if (const auto verb = verb_of(words)) {
+  if (const auto verb = storage_verb_of(words)) {
     const auto size = parse_number<std::size_t>(words[4]);
-    if (input.size() < consumed + size + 2) return std::nullopt;
-    executed.result =
-        input.compare(consumed + size, 2, "\r\n") != 0
+    if (input.size() < command_length + size + 2) return std::nullopt;
+    executed_command.result =
+        input.compare(command_length + size, 2, "\r\n") != 0
             ? "CLIENT_ERROR bad data chunk"
-            : to_string(store.write({*verb, executed.key, input.substr(consumed, size),
-                                     parse_number<std::uint32_t>(words[2]),
-                                     parse_number<std::int64_t>(words[3]),
-                                     parse_number<std::uint64_t>(words.back())}));
-    response = std::string(executed.result) + "\r\n";
-    consumed += size + 2;
+            : to_string(store.write(
+                  {*verb, executed_command.key, input.substr(command_length, size),
+                   parse_number<std::uint32_t>(words[2]), parse_number<std::int64_t>(words[3]),
+                   parse_number<std::uint64_t>(words.back())}));
+    response = std::string(executed_command.result) + "\r\n";
+    command_length += size + 2;
   } else {
     response = respond_to(store, words);
   }
   if (!is_quiet) output += response;
-  input.erase(0, consumed);
-  return executed;
+  input.erase(0, command_length);
+  return executed_command;
 }
 
 }  // namespace memcachedlock::model
