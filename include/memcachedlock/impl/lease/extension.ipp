@@ -15,10 +15,11 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
 
-  // While a server is failing, the circuit breaker rejects the requests of fail-open locks early,
-  // because they can run without memcached. However, an acquire may be extending this lease on
-  // behalf of a nested fail-closed lock, which needs the response. Such an extension therefore uses
-  // the breaker's rules for majority locks instead.
+  // Choose the circuit breaker's rules for this batch. The breaker rejects the requests of
+  // fail-open locks to a failing server early, because those locks can run without memcached.
+  // However, an acquire may be extending a fail-open lease for a nested fail-closed lock, which
+  // cannot proceed without the extension. Such a request follows the rules for majority locks
+  // (CallerKind::quorum) instead.
   const bool must_reach_server =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope breaker_scope(lock->cluster,
@@ -67,9 +68,9 @@ bool Extension::finish() {
   return !is_lost && has_lease_for_every_key_;
 }
 
-/// remaining() also reads the clock, so it is called in a separate statement. Within one
-/// expression, the order of the two reads would depend on the compiler, and a simulator seed would
-/// not reproduce the same run everywhere.
+/// Keep remaining() and Clock::now() in separate statements, because both read the clock. Within
+/// one expression, the order of the two reads would depend on the compiler, so the same seed of the
+/// deterministic simulator could produce different runs.
 Clock::time_point next_extension_time(const KeyLease& lease) {
   constexpr std::chrono::milliseconds min_delay{5};
   const auto delay = std::max(lease.remaining() / 2, min_delay);

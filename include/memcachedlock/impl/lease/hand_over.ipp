@@ -62,9 +62,9 @@ bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next_
   // write of its own.
   if (own.unacked_writes > 0) return false;
 
-  // The acquire that wrote this entry checked the server list and checked for a recent restart.
-  // Those results are valid only for the same client and `timeout`, so the next thread must match
-  // both.
+  // A thread that reuses the entry skips the checks of the server list and for a recent restart,
+  // and relies on those of the acquire that wrote the entry. Their results are valid only for the
+  // same client and `timeout`.
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
   const bool has_same_settings = waiter_lock->may_reuse_entry() &&
                                  waiter_lock->cluster == own.lock->cluster &&
@@ -139,9 +139,9 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
   if (Scheduler::are_stopped_for_exit()) return false;
-  // Do not hand over a lock that was restored after a restart or flush. Other holders may still be
-  // restoring theirs, and would take the next thread's entry as a sign that a new client has
-  // acquired the lock.
+  // Do not hand over a lock that was reclaimed after a restart or flush. Other holders of a shared
+  // lock or semaphore may still be reclaiming their entries. They would mistake the next thread's
+  // entry for a lock granted since the restart, and declare their own locks lost.
   if (own.was_rewritten_after_restart) return false;
   auto next_waiter = LocalQueue::claim(*own.lock);
   if (!next_waiter) return false;
@@ -158,8 +158,9 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
 
   for (int tries = 0; tries < max_tries && may_hand_over(own, *next_waiter, cohort); ++tries) {
     const bool was_holder_only_entry = own.record.entries.size() == 1;
-    // Use a fresh id for each hand-over attempt. If the request gets no response, we remove the
-    // entry with that id, which cannot affect a lock that the waiter has since acquired by itself.
+    // Use a new acquisition id for each attempt. If the request gets no response, we remove the
+    // entry with that id. Because the id is used for nothing else, that removal cannot affect a
+    // lock that the waiter has since acquired by itself.
     const std::string acquisition_id = next_acquisition_id();
     bool was_stored = false;
     try {

@@ -119,10 +119,10 @@ void JointEntries::stop_renewal() noexcept {
 
 namespace {
 
-/// Returns false if the server's hostname now points to a new address, the lock was restored there,
-/// and the server at the old address may still be running. The lease must not be renewed then:
-/// other clients may still reach the old server, which would grant them the lock when the old lease
-/// expires.
+/// Guards against two servers granting the same lock after a DNS change. Returns false if the lock
+/// was reclaimed at the hostname's new address while the server at the old address may still be
+/// running. The lease must not be renewed then, because other clients may still reach the old
+/// server, which would grant them the lock once the entry there expires.
 bool has_previous_server_stopped(HeldEntry& held_entry) MCL_REQUIRES(held_entry.mutex) {
   Server& server = held_entry.lock.server();
   if (held_entry.previous_incarnation != 0 &&
@@ -151,9 +151,10 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     return false;
   }
   try {
-    // Each server records the longest lease in use, and a server list change waits that long for
-    // leases to expire. Record at most the normal lease duration, so that one long reservation
-    // (which keeps a lock without a holder) does not slow down every later change.
+    // The server metadata stores the longest lease duration in use, and a server list change waits
+    // that long for leases to expire. Store at most the lease's full duration
+    // (RenewalPolicy::length()), so that one long reservation does not slow down every later server
+    // list change.
     const milliseconds lease_length_to_record =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
     if (!cluster.allows_renewal(lock.server(), server_metadata, lease_length_to_record, lock->key))
@@ -184,9 +185,9 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
   }
 }
 
-/// Makes it possible to renew the entry. If the key is moving to `server_without_entry`, acquires
-/// the key there too. If that pointer is null, checks the metadata of the entry's own server
-/// instead, and records there that leases of `length` are in use.
+/// Removes the cause of a `placement_check_failed` outcome. If the key is moving to
+/// `server_without_entry`, acquires the key there too. If that pointer is null, validates the
+/// metadata of the entry's own server instead, and stores in it that leases of `length` are in use.
 void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                                     milliseconds length) {
   if (server_without_entry != nullptr)
@@ -196,9 +197,9 @@ void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_
                              RestartGuard::off);
 }
 
-/// Also acquires the key at `second_home_server`, which also stores it during a server list change.
-/// The lease keeps its fencing token, so the new entry is kept only if no other client can have
-/// held the lock in the meantime.
+/// Adds an entry at `second_home_server`, the key's other server during a server list change. The
+/// lease keeps its fencing token, so the new entry is removed again if another client may have held
+/// the lock in the meantime.
 void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry& existing_entry) {
   if (is_held_at(second_home_server)) return;
   const RoutedLock& lock = existing_entry.held_entry.lock;
@@ -212,9 +213,9 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   const FencingToken fence =
       lock->options.owner.is_named() ? first_entry_.held_entry.fence : FencingToken{};
 
-  // Give the new entry the lease's current duration rather than a short initial one, because the
-  // lease expires as soon as any of its entries does. Also cap it at the time when renewals must
-  // stop, or a hung holder would keep the key for longer than allowed.
+  // Give the new entry the lease's current duration rather than a first lease's, because the lease
+  // expires as soon as any of its entries does. Also cap it at the time when renewals must stop, or
+  // a hung holder would keep the key for longer than allowed.
   const auto latest_allowed_expiry = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
@@ -370,8 +371,8 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
   throw Unavailable(failure, lock->key.text(), lock.server().name());
 }
 
-/// When called in a background thread, which is dedicated to one server and must not block on
-/// another, this only schedules the removal of the entries other than first().
+/// A background thread is dedicated to one server and must not block on another. In such a thread,
+/// this releases only first() directly, and schedules the removal of the other entries.
 Release JointEntries::release(bool was_lease_valid) {
   const auto release_entry = [&](HeldEntry& held_entry) {
     const MutexLock lock(held_entry.mutex);

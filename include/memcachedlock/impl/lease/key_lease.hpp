@@ -80,8 +80,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns the expiry of the lease according to the responses received so far.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
   /// Returns the time until which the key counts as held. This is normally valid_until(). It is
-  /// later for the short initial lease of with_zlock() (a provisional lease), which can still be
-  /// renewed after it has expired unless another client has taken the key.
+  /// later for a provisional lease, which can still be renewed after it has expired unless another
+  /// client has taken the key.
   [[nodiscard]] Clock::time_point held_until() const;
   /// Returns the time at which the lease is declared lost. This is shortly before it expires, so
   /// that the holder can stop its work before another client acquires the lock.
@@ -103,17 +103,17 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void mark_lost() const noexcept;
   /// Stops the tokens returned by lost() and notifies the observer. Idempotent.
   void announce_loss();
-  /// Calls announce_loss() if the lease is lost. Background threads use this. It also logs a
-  /// warning if the holder has never requested a stop token with lost(), because that holder would
-  /// otherwise learn of the loss only at its release, which may never come.
+  /// Lets a background thread report a loss: calls announce_loss() if the lease is lost. Also logs
+  /// a warning if the holder has never requested a stop token with lost(), because that holder
+  /// would otherwise learn of the loss only at its release, which may never come.
   void announce_if_lost();
   /// Records that the application has learned of the loss through a result, an exception or a token
   /// from lost(), so that warn_if_lost() stays silent.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
-  /// Schedules the loss to be announced 10 s after the lease expires, unless a release reports it
-  /// first. This is for leases that have no watchdog (the background task that reports a loss on
-  /// time), since starting one for every lease would slow down each acquire. Throws
-  /// std::system_error if no thread can be started.
+  /// Schedules a report of the loss for 10 s after the lease expires, in case no release has
+  /// reported it by then. Does nothing if the watchdog is already running. Most leases have no
+  /// watchdog, because starting one would slow down every acquire. Throws std::system_error if no
+  /// thread can be started.
   void schedule_expiry_report();
   /// Returns whether the lease was lost. The result remains valid after the release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_signal_.has_fired(); }
@@ -121,21 +121,21 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
   /// Returns the duration for which the lease was last granted or renewed. This can be less than
-  /// the full duration while a short initial lease is still growing, before a waiter has
-  /// confirmed that it got the lock, and near the end of `max_hold`.
+  /// the full duration for a growing lease, for a grant that is not yet confirmed, and near the end
+  /// of `max_hold`.
   [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
   /// Returns the duration that a renewal would request now.
   [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
     return renewal_policy_.next_length(last_lease_length());
   }
-  /// Returns whether the lease ended before its `timeout`, and before any application code saw it.
-  /// This happens if with_zlock()'s short initial lease expired without a renewal, or if a nested
-  /// acquire released this lock so as not to hold it while waiting for another.
+  /// Returns whether an unexposed lease was lost or given up before its `timeout` had elapsed.
+  /// Either a provisional lease was not renewed in time (it lapsed), or a nested acquire released
+  /// this lock so as not to hold it while waiting for another (it yielded).
   [[nodiscard]] bool has_lapsed_or_yielded() const;
 
-  /// Starts renewing the lease in the background. If the lease needs no renewals, this only
-  /// confirms to memcached that the waiter got the lock. Throws std::system_error if a thread
-  /// can't be started, which cannot happen shortly after prepare_renewal().
+  /// Starts renewing the lease in the background. If the lease needs no renewals, the background
+  /// thread only confirms the grant, if that is still necessary. Throws std::system_error if a
+  /// thread can't be started, which cannot happen shortly after prepare_renewal().
   virtual void start_renewal() = 0;
   /// Like start_renewal(), but if no thread can be started, the lease expires early and is reported
   /// as lost.

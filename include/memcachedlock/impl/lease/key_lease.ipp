@@ -3,9 +3,9 @@
 // mutex. Later, announce_loss() runs the application's callbacks. A background task, the watchdog,
 // performs both steps for a holder that is busy with its work.
 //
-// The short initial lease of with_zlock() (a provisional lease) is not lost merely because it
-// expires during a stall: held_until() uses the full `timeout`. The next renewal or the release
-// shows whether another client has taken the key in the meantime.
+// A provisional lease is not lost merely because it expires while the process is stalled, so
+// held_until() counts it as held for the full `timeout`. The next renewal or the release shows
+// whether another client has taken the key in the meantime.
 #include "key_lease.hpp"
 
 #include <algorithm>
@@ -38,10 +38,10 @@ KeyLease::KeyLease(RoutedLock lock)
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
-  // The order of the two reads matters. Another thread may extend a short initial lease and then
-  // call expose(), which resets late_renewal_deadline(). If valid_until() were read first, this
-  // thread could see the expiry from before the extension together with the reset value, and
-  // wrongly conclude that the lease has expired.
+  // The order of the two reads matters. Another thread may extend a provisional lease and then call
+  // expose(), which resets late_renewal_deadline(). If valid_until() were read first, this thread
+  // could see the expiry from before the extension together with the reset value, and wrongly
+  // conclude that the lease has expired.
   const auto resumable = renewal_policy_.late_renewal_deadline();
   return std::max(resumable, valid_until());
 }

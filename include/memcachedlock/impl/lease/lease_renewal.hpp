@@ -37,7 +37,7 @@ class LeaseRenewal {
     retry,
     /// memcached has stored the new lease.
     applied,
-    /// The server was restarted or flushed. Restore the lock with LockReclaim, and then send
+    /// The server was restarted or flushed. Reclaim the lock with LockReclaim, and then send
     /// next_request() again.
     erased_by_restart,
     /// The lock has been lost.
@@ -48,9 +48,9 @@ class LeaseRenewal {
   /// Starts the new lease after evaluate() has returned `applied`. Returns false if the response
   /// arrived too late to be of use.
   bool start_new_lease(const RenewalPolicy& policy);
-  /// memcached may have stored the renewal in an item whose TTL ends before the new lease does. In
-  /// that case, returns the time until which the item, and thus the lease, is certain to last.
-  /// Otherwise returns a default time point.
+  /// If memcached has stored the renewal, but the item's TTL ends before the new lease does,
+  /// returns the time until which the item, and thus the lease, is certain to last. Otherwise
+  /// returns a default-constructed time point.
   [[nodiscard]] Clock::time_point ttl_limited_lease_end() const noexcept {
     return ttl_limited_lease_end_;
   }

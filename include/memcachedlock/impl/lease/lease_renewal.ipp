@@ -15,17 +15,18 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-/// A renewal either rewrites the whole record with `cas` or appends a log operation to it. It must
-/// rewrite if the holder is the only entry or the item's expiry is unknown. It prefers to rewrite,
-/// and appends only after a conflict, if the log needs compaction, if the item expires soon, or if
-/// the lease would outlast the duration stored in the entry. In all other cases it appends.
+/// Chooses between rewriting the whole record with `cas` and appending a log operation:
+/// - A rewrite is required if the holder is the only entry, or if the item's expiry is unknown.
+/// - A rewrite is preferred if the log needs compaction, the item expires soon, or the duration
+///   stored in the entry does not cover the lease. After a conflict, an append is used instead.
+/// - In all other cases, the renewal appends.
 Server::Write LeaseRenewal::next_request() {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
-  // A renewal recognizes its own write by an increase of the entry's renewal counter. An earlier
-  // write that got no response may also have increased the counter, so read its current value
-  // first. Otherwise we could count the new lease from now, while waiters count it from that
-  // earlier write.
+  // Start with a plain read if there are unacknowledged writes. A renewal recognizes its own write
+  // by an increase of the entry's COUNT, which an unacknowledged write may also have caused. If we
+  // mistook that write for ours, we would measure the new lease from now, while waiters measure it
+  // from the earlier write and so consider it expired before we do.
   if (held_entry.unacked_writes > 0 && !first_sent_at_) return {.key = &held_entry.lock->key};
   assert(held_entry.record.includes(held_entry.acquisition_id));
   const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
@@ -57,10 +58,10 @@ LeaseRenewal::WriteMethod LeaseRenewal::write_method_for_retry(const Entry& entr
   // append would not either, so rewrite the record.
   if (write_method_ == WriteMethod::rewrite || !was_last_request_rewrite_)
     return WriteMethod::rewrite;
-  // After a failed rewrite we normally append. But only a rewrite can raise the lease duration
-  // stored in the entry, which lets waiters detect a crashed holder sooner than the entry's expiry
-  // time does. So if the duration is increasing, try a second rewrite, because the first one fails
-  // whenever a waiter has joined since our last read (PROTOCOL.md, "Rules of growing leases").
+  // After a failed rewrite we normally append, but a growing lease gets a second rewrite. Only a
+  // rewrite can raise the lease duration stored in the entry, and waiters need that duration to
+  // detect a crashed holder before the entry's END. The first rewrite fails whenever a waiter has
+  // joined since our last read (PROTOCOL.md, "Rules of growing leases").
   return exceeds_recorded_lease(entry) && ++failed_rewrite_count_ < 2 ? WriteMethod::any
                                                                       : WriteMethod::append;
 }
@@ -91,8 +92,8 @@ Server::Write LeaseRenewal::rewrite_request() {
   const milliseconds min_ttl =
       is_reservation_ ? lease_length_ : min_item_ttl(*held_entry.lock, lease_length_);
   request.lifetime = {held_entry.acquisition_id, lease_length_, item_ttl_with_margin(min_ttl)};
-  // Only the item of an exclusive lock without waiters gets a TTL without a safety margin. Other
-  // holders may join a shared lock at any time and rely on the item's expiry.
+  // Omit the TTL's safety margin only for an exclusive lock without waiters. Other kinds of lock
+  // keep it, because more holders may join at any time and need the item to outlive their leases.
   if (held_entry.is_alone() && held_entry.lock->capacity == exclusive)
     request.lifetime.item = min_ttl;
   request.lifetime.item =
@@ -177,10 +178,10 @@ bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
          held_entry_->record.holds(held_entry_->acquisition_id));
   const auto end = *first_sent_at_ + lease_length_;
 
-  // A response that arrives after the new lease has expired normally means that the lock is lost.
-  // However, it still proves that no other client has held the key. That proof is enough if no code
-  // was working under the lock, as with a reservation. It is also enough for with_zlock()'s short
-  // initial lease, which no application code relies on and which is simply renewed again.
+  // A response that arrives after the new lease has expired normally means that the lock is lost,
+  // because the holder's work was unprotected in between. However, the response still proves that
+  // no other client has held the key. That is enough for a reservation, under which no work runs,
+  // and for a provisional lease, which no application code relies on and which is renewed again.
   const bool is_late = Clock::now() >= std::max(end, policy.late_renewal_deadline());
   if (is_late && !is_reservation_) return false;
 

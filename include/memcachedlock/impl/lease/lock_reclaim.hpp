@@ -1,6 +1,6 @@
-// Restores ("reclaims") held locks after their server was restarted or flushed. This is
-// grace-period reclaim: for a short time, called the restart pause, only earlier holders may lock,
-// and they write their entries to memcached again (PROTOCOL.md, "Lock reclaim").
+// Reclaims held locks after their server was restarted or flushed. During a short grace period (the
+// restart pause), no new lock is granted, so earlier holders can write their entries to memcached
+// again (PROTOCOL.md, "Lock reclaim").
 #pragma once
 
 #include <chrono>
@@ -14,7 +14,7 @@
 
 namespace memcachedlock::detail {
 
-/// Restores one holder's lock after a restart or flush, keeping its fencing token and the remainder
+/// Reclaims one holder's lock after a restart or flush, keeping its fencing token and the remainder
 /// of its lease. This succeeds only if the server has granted no lock since the restart or flush,
 /// and only if the response that proves this arrives before the lease expires.
 ///
@@ -27,7 +27,7 @@ class LockReclaim {
 
   explicit LockReclaim(HeldEntry& entry) : held_entry_(&entry) {}
 
-  /// Restores up to `max_batch_size` locks at one server, usually in two round trips. Throws
+  /// Reclaims up to `max_batch_size` locks at one server, usually in two round trips. Throws
   /// Unavailable, ServerError.
   static void run(std::span<LockReclaim> reclaims, std::chrono::milliseconds timeout);
 
@@ -62,8 +62,7 @@ class LockReclaim {
   Step step_ = Step::read;
   // Identifies the server's most recent restart or flush, as of the last response.
   CacheGeneration cache_generation_;
-  // The delay before the next request. Nonzero once another client's entry has blocked the lock
-  // from being restored.
+  // The delay before the next request. It is zero until another client's entry blocks the reclaim.
   std::chrono::milliseconds backoff_{0};
   Cas replaced_record_cas_;
   Record sent_record_;
@@ -71,7 +70,7 @@ class LockReclaim {
 };
 
 /// Like HeldEntry::release(), for a lease that is still valid. If the server has lost the lock in a
-/// restart or flush, restores the lock before releasing it, because only a successful restore
+/// restart or flush, reclaims the lock before releasing it, because only a successful reclaim
 /// proves that no other client has held it in the meantime.
 Release release_after_reclaim(HeldEntry& own) MCL_REQUIRES(own.mutex);
 

@@ -29,8 +29,8 @@ const ServerMetadata* confirmed_metadata_in(const Snapshot& snapshot) {
              : nullptr;
 }
 
-/// Returns whether all entries before `end` were restored by earlier holders rather than newly
-/// acquired. A restored entry is recognized by a fencing token from before the restart or flush.
+/// Returns whether all entries before `end` were reclaimed by earlier holders rather than newly
+/// acquired. A reclaimed entry is recognized by a fencing token from before the restart or flush.
 /// Entries of majority locks are always accepted, because a new one does not count toward a quorum
 /// until all earlier leases have expired.
 bool are_all_entries_reclaimed(const Record& record, const Entry* end, const Snapshot& snapshot) {
@@ -41,10 +41,10 @@ bool are_all_entries_reclaimed(const Record& record, const Entry* end, const Sna
          });
 }
 
-/// Returns whether every entry in the record belongs to an older lock that conflicts with ours
-/// (`own`). We could only have been granted the lock if those older locks had been broken
-/// (force-released), so their holders must have restored them without knowing that. Holders of the
-/// same semaphore do not count as conflicting, because they can hold it together with us.
+/// Returns whether every entry in the record belongs to a holder whose lock was force-released
+/// before the restart, and who has reclaimed it without knowing that. Such an entry has an older
+/// fencing token than ours (`own`) and conflicts with our lock, so we could not have been granted
+/// the lock while it was still held. Holders of the same semaphore do not conflict with us.
 bool were_holders_force_released(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& entry) {
@@ -93,11 +93,11 @@ Entry LockReclaim::entry_to_write() const {
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().clock().lease_end_time(time_left());
   entry.has_bounded_flag = entry.is_bounded();
-  // Raise the entry's renewal counter above any value that earlier writes without a response may
-  // have set. Each of those writes may have been sent twice.
+  // Raise the entry's COUNT above any value that unacknowledged writes may have set. Each of them
+  // may have been sent twice, and so may have increased COUNT by two.
   entry.count += 1 + 2 * own.unacked_writes;
   entry.confirmed = true;
-  // If the lock has a named owner, write the fencing token only after the lock has been restored.
+  // If the lock has a named owner, write the fencing token only after the lock has been reclaimed.
   // Otherwise another process with the same owner name could copy and use the token from an entry
   // that turns out to have been written too late.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
@@ -182,7 +182,7 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
   const bool is_held_by_same_owner =
       entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (is_held_by_same_owner && !record->entries.front().fence) {
-    // Another holder with the same owner name is restoring the lock. Poll until it has written the
+    // Another holder with the same owner name is reclaiming the lock. Poll until it has written the
     // fencing token.
     step_ = Step::read;
     return;
@@ -191,8 +191,8 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
                                  snapshot))
     return back_off_for_blocking_entry();
 
-  // All other entries were also restored by earlier holders. Add our entry if the lock has room for
-  // another holder. Otherwise overwrite their entries, but only if their locks had been
+  // All other entries were also reclaimed by earlier holders. Add our entry if the lock has room
+  // for another holder. Otherwise overwrite their entries, but only if their locks had been
   // force-released before the restart.
   const bool has_room = is_held_by_same_owner || record->has_room_for(entry.capacity);
   step_ = has_room ? Step::append_entry : Step::replace_record;
@@ -200,7 +200,7 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
   if (!has_room && !were_holders_force_released(*record, own)) back_off_for_blocking_entry();
 }
 
-/// Called when another client's entry prevents the lock from being restored. Backs off and reads
+/// Called when another client's entry prevents the lock from being reclaimed. Backs off and reads
 /// the record again, because that entry is probably temporary: an acquire learns of a flush only
 /// after writing its entry, and then removes it at once. The lock is lost if the entry stays for
 /// about 60 ms.
@@ -219,8 +219,8 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& snapshot,
   own.cas = snapshot.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_reclaiming.load()) {
-    // No restore is in progress: either the server never lost the entry, or the last step of the
-    // restore has just written the fencing token.
+    // No reclaim is in progress: either the server never lost the entry, or the last step of the
+    // reclaim has just written the fencing token.
     own.cache_generation = cache_generation_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
   } else if (has_server_granted_lock || time_left().count() == 0) {
@@ -272,7 +272,7 @@ Release release_after_reclaim(HeldEntry& own) {
   // No entry was written to the server, so there is nothing to remove.
   if (!own.is_reclaiming.load()) return Release::lost;
 
-  // The entry was written again after a restart or flush, but the lock could not be restored.
+  // The entry was written again after a restart or flush, but the lock could not be reclaimed.
   if (reclaim.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
   (void)own.release();
   return Release::lost;

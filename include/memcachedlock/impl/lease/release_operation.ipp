@@ -39,8 +39,9 @@ Release ReleaseOperation::finish() noexcept {
         std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
                                lease.spec().quorum_size());
     for (const ReleaseCall& call : replicas) {
-      // Once a majority of the servers has confirmed the release, that majority keeps the key
-      // locked for the minimum lock time (`at_least`). An unresponsive server need not do so too.
+      // If a quorum has acknowledged the release, those servers keep the key locked for the minimum
+      // lock time (`at_least`). There is then no need to keep trying to reserve the key at a server
+      // that did not respond.
       if (was_released_at_quorum && call.outcome == Release::unavailable)
         call.replica->waive_at_least();
     }

@@ -55,7 +55,7 @@ struct Renewal {
 /// in which case the renewals without an outcome may or may not have been applied.
 ///
 /// REQUIRES: the caller holds the mutex of each entry, and has checked the state of its lease under
-/// that mutex or the lease's. Otherwise a renewal could restore an entry that was released.
+/// that mutex or the lease's. Otherwise a renewal could recreate an entry that was released.
 void renew_in_shared_round_trips(std::vector<Renewal*> pending, std::chrono::milliseconds timeout,
                                  int max_round_trips);
 
@@ -134,7 +134,7 @@ class RenewedEntry final : public Scheduler::Task {
   std::atomic<bool> is_renewal_enabled_{false};
   std::atomic<bool> was_ever_scheduled_{false};
   Clock::time_point next_renewal_at_ MCL_GUARDED_BY(held_entry.mutex){};
-  // The memcached item's CAS id when a renewal last failed to write it, and the delay before the
+  // The item's CAS id at the last renewal whose write was not applied, and the delay before the
   // next retry. A successful renewal resets the delay to 0.
   std::uint64_t cas_id_at_last_conflict_ MCL_GUARDED_BY(held_entry.mutex) = 0;
   std::chrono::milliseconds conflict_backoff_ MCL_GUARDED_BY(held_entry.mutex){0};

@@ -1,4 +1,4 @@
-// Schedules background renewals, which also make the short first lease of with_zlock() grow.
+// Schedules background renewals, which also make growing leases longer.
 //
 // After a third of the lease has elapsed, the server's renewal thread calls run_batch().
 // begin_renewal_if_due() locks each entry that is due and gets the new duration from
@@ -26,9 +26,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// A fail-open waiter that is notified that it got the lock confirms this to memcached only
-// after this delay. If it releases the lock sooner, the confirmation is never sent, which saves a
-// request.
+// How long a fail-open waiter that was notified of its grant delays the confirmation. If it
+// releases the lock sooner, the confirmation is never sent, which saves a request.
 constexpr milliseconds grant_confirmation_delay{50};
 
 /// Rewrites the first record in the responses that has accumulated too many obsolete log
@@ -41,7 +40,7 @@ void compact_first_oversized_record(Server& server, std::span<const Server::Writ
   }
 }
 
-/// Restores the locks that the server lost in a restart or flush.
+/// Reclaims the locks that the server lost in a restart or flush.
 void reclaim_erased_locks(const std::vector<Renewal*>& renewals_to_reclaim, milliseconds timeout) {
   std::vector<LockReclaim> reclaims;
   reclaims.reserve(renewals_to_reclaim.size());
@@ -89,7 +88,8 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds tim
         continue;
       }
 
-      // A write counts only if the key is held at each server that the server list now requires.
+      // The holder may rely on a stored renewal only if it has an entry at every server that the
+      // current server list requires.
       const bool is_write_visible = verdict == LeaseRenewal::Verdict::applied;
       const bool is_limited_by_item_ttl =
           renewal.requests.ttl_limited_lease_end() != Clock::time_point{};
@@ -116,8 +116,8 @@ struct RenewedEntry::BackgroundRenewal {
   Renewal renewal;
   // The entry's position in the scheduler's batch.
   std::size_t index = 0;
-  // Whether to report an `extended` event to the observer. False for a renewal that only
-  // confirms a grant or lengthens a short initial lease.
+  // Whether to report an `extended` event to the observer. False for a renewal that only confirms a
+  // grant or lengthens a growing lease.
   bool should_emit_extended_event = false;
   // For a failed renewal, tells the two causes apart: true if the server responded but did not
   // apply the write, and false if the request itself failed.
@@ -161,10 +161,9 @@ void RenewedEntry::stop() noexcept {
   if (was_ever_scheduled_.load()) held_entry.lock.server().renewal_scheduler().cancel(task());
 }
 
-/// Checks the renewal deadline (RenewalPolicy::limit()) again after clearing `is_renewal_enabled_`,
-/// to close a race. Another thread may have just postponed the deadline and called start(), which
-/// does nothing while `is_renewal_enabled_` is set. Without the second check, renewal would stop
-/// although it should continue.
+/// Checks RenewalPolicy::limit() again after clearing `is_renewal_enabled_`, to close a race.
+/// Another thread may have just postponed the limit and called start(), which does nothing while
+/// the flag is set. Without the second check, renewal would stop although it should continue.
 bool RenewedEntry::stop_renewing_if_at_limit() {
   const auto is_renewable = [this] {
     return renewal_policy().needs_renewals() && held_entry.until.load() < renewal_policy().limit();
@@ -181,8 +180,8 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 }
 
 /// Returns the fraction of a batch that this entry takes up. While a batch is being renewed, all
-/// its entries are locked, so RestartWatch cannot restore them after a server restart. Entries that
-/// may need restoring therefore use small batches. So do all entries under ThreadSanitizer, which
+/// its entries are locked, so RestartWatch cannot reclaim them after a server restart. Entries that
+/// may need reclaiming therefore use small batches. So do all entries under ThreadSanitizer, which
 /// aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();

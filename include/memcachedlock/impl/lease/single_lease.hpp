@@ -49,7 +49,7 @@ struct RenewalCall : ReplicaCall {
 
 struct ReleaseCall : ReplicaCall {
   bool was_held = false;                 ///< The lease was still valid when the release began.
-  bool had_first_lease_expired = false;  ///< with_zlock()'s short initial lease had expired.
+  bool had_first_lease_expired = false;  ///< The provisional lease had expired.
   bool should_stay_reserved = false;     ///< The key must stay reserved for LockOptions::at_least.
   bool is_handed_over = false;           ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
@@ -64,19 +64,18 @@ class SingleLease final : public KeyLease {
   /// Adds the entry at the key's second server during a server list change, and makes that entry's
   /// fencing token the lease's token. Must be called before the lease is visible to other threads.
   void add(Granted&& second_grant);
-  /// Arranges for the lock to be restored after a restart or flush. Must be called after add(), and
-  /// once a std::shared_ptr owns the lease.
+  /// Arranges for the lock to be reclaimed after a restart or flush. Must be called after add(),
+  /// and once a std::shared_ptr owns the lease.
   void watch_for_restarts() noexcept;
-  /// Returns whether the nested lock `inner` requires protection against memcached restarts
-  /// (LockOptions::restart_guard), while this lease belongs to a ZLock that was acquired without
-  /// it.
+  /// Returns whether this lease belongs to a ZLock that was acquired without a restart guard,
+  /// although the nested lock `inner` requires one (LockOptions::restart_guard).
   [[nodiscard]] bool lacks_restart_guard_of(const LockSpec& inner) const noexcept;
-  /// Decides whether the nested lock `inner` may reenter this lease, by checking whether the server
-  /// was restarted too recently for the LockOptions::restart_guard of `inner`. If reentry is
-  /// allowed, records at the server that a lock has been granted. If a restart or flush has erased
-  /// this lock, marks the lease as lost and returns nullopt. Throws Unavailable, ServerError.
+  /// Checks whether the nested lock `inner` may reenter this lease. It may not if the server was
+  /// restarted too recently for its LockOptions::restart_guard. If it may, writes the `^granted`
+  /// marker, as an acquire would. If a restart or flush has erased this lock, marks the lease as
+  /// lost and returns nullopt. Throws Unavailable, ServerError.
   [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
-  /// Allows the lock to be restored after any later restart or flush.
+  /// Allows the lock to be reclaimed after any later restart or flush.
   void enable_reclaim_after_restart() noexcept;
 
   /// Renews replicas at one server, never shortening a lease. Call this through Extension, which

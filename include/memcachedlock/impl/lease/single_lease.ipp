@@ -72,9 +72,9 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 
   for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
 
-  // The next two calls set the outcome of each key that they handle, and the loop releases the rest
-  // one by one. Batching starts at three keys, because releasing two individually is just as fast
-  // and yields an exact outcome for each.
+  // reserve_for_min_lock_time() and remove_in_batches() set the outcome of each key that they
+  // handle, and the loop below releases the other keys one by one. Batching starts at three keys,
+  // because releasing two individually is just as fast and yields an exact outcome for each.
   reserve_for_min_lock_time(calls);
   if (calls.size() > 2) remove_in_batches(calls, options.await);
 
@@ -86,7 +86,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 }
 
 /// Ends the lease locally before any request is sent, so that no new renewal can start. A renewal
-/// after the release would report a false loss, or would restore the released lock after a restart.
+/// after the release would report a false loss, or would reclaim the released lock after a restart.
 void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_lease_valid = is_held();
@@ -155,9 +155,9 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   }
 
   // If the lease had expired, report a loss even if the entry was still there, because the work was
-  // not fully protected. The exception is the short initial lease of with_zlock(), which is lost
-  // only if another client took the key. If that lease had expired and the release got no response,
-  // we cannot tell, so report a loss.
+  // not fully protected. The exception is a provisional lease, which is lost only if another client
+  // took the key. If that lease had expired and the release got no response, we cannot tell, so
+  // report a loss.
   const bool may_have_lost_key =
       call.had_first_lease_expired && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_lost_key) call.outcome = Release::lost;
@@ -281,10 +281,10 @@ bool SingleLease::lacks_restart_guard_of(const LockSpec& inner) const noexcept {
 }
 
 std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
-  // So far, nothing has polled the server for restarts on behalf of this lease. If the lease was
-  // acquired only moments ago, there is still time to restore it after any restart or flush since
-  // then. For an older lease it may be too late, so check that the id in the server's metadata,
-  // which changes with each restart or flush, is the same as at the acquire.
+  // This lease has had no RestartWatch so far, so a restart or flush may have erased its entry
+  // unnoticed. If the lease is only moments old, there is still time to reclaim it. For an older
+  // lease it may be too late, so verify that the server's metadata id, which changes with each
+  // restart or flush, is the same as at the acquire.
   constexpr milliseconds max_age_without_restart_check{300};
   const bool may_have_missed_restart =
       Clock::now() - renewal_policy().since() > max_age_without_restart_check;
@@ -317,8 +317,8 @@ void SingleLease::enable_reclaim_after_restart() noexcept {
 // Minimum lock time
 
 /// Reserves the keys for the remainder of LockOptions::at_least, plus up to one second to allow for
-/// a slow response. If the process exits before its timer removes the entry, the key becomes free
-/// that much later.
+/// a slow response. The ReservationTimer removes each entry on time, so the extra second delays
+/// other clients only if this process exits first.
 void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept {
   const auto mark_unavailable = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
@@ -430,9 +430,9 @@ bool SingleLease::may_renew(RenewalKind kind) const {
   return kind == RenewalKind::lease ? is_held() : state() == State::reserved;
 }
 
-/// Leases that are stored at only one server and need no longer duration are renewed together in
-/// one request. The others are renewed individually, because they may need additional requests or a
-/// second server.
+/// Renews as many leases as possible in one request. A lease is renewed individually if it has an
+/// entry at a second server, or if its full duration must increase, because both cases need
+/// additional requests.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
     for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
@@ -499,8 +499,9 @@ bool SingleLease::reserve(milliseconds duration, std::function<void()> on_expiry
     try {
       const auto breaker_scope = spec().breaker_scope();
       routed_lock().throw_if_skipped();
-      // A server list change waits only for the longest lease that the servers know of, so raise
-      // the lease duration to the reservation's duration, which makes the renewal record it.
+      // Raise the lease's full duration to the reservation's, so that the renewal stores it in the
+      // server metadata. A server list change waits only for the longest duration stored there, and
+      // could otherwise finish during the reservation.
       renewal_policy().lengthen(duration);
       is_reserved = was_held && entries_.renew(duration, RenewalKind::reservation);
     } catch (const std::exception&) {

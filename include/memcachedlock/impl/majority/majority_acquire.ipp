@@ -125,8 +125,8 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
     round_->earliest_server_retry_at =
         std::min(round_->earliest_server_retry_at, *restart_guard_end);
   // The wait has timed out (or this is try_lock()) at a server where another client holds the key.
-  // Give up rather than try the next server, or two clients might get one server each and both
-  // fail.
+  // Give up rather than try the next server, because competing clients could otherwise split the
+  // replicas so that none of them gets a quorum.
   if (!held_replicas_[rank_] && !restart_guard_end && !round_->is_reacquiring_released_ranks) {
     notify_contended();
     return time_out();
@@ -134,10 +134,9 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   return Clock::now() < quorum_valid_until(held_replicas_) ? finish() : begin_next_replica();
 }
 
-/// Continues to wait for the key at the current server. If the wait is long, another client
-/// evidently holds the lock at the other two servers. This waiter then releases the key at the
-/// server where it already has it, so that the holder can acquire it there and survive a server
-/// failure.
+/// Continues to wait for the current replica. If the wait is long, another client probably holds
+/// the lock with this replica and one other. We then release the replica that we already hold, so
+/// that the holder can acquire it as its third and survive a server failure.
 NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
   if (replica_acquire_->is_contended()) {
     notify_contended();
@@ -157,10 +156,10 @@ NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
   return next_step;
 }
 
-/// Starts acquiring the key at the next server. A waiter may get the key at a later server after it
-/// has released the earlier ones during a long wait. It then keeps the key at that server and
-/// retries the earlier servers without waiting. If it started over instead, other clients could
-/// starve it.
+/// Starts acquiring the next untried replica. If all have been tried and we hold one, tries to get
+/// back the replicas that keep_waiting_for_replica() released, without waiting for them. Starting a
+/// new round instead would give up the replica that we have waited for, so other clients could
+/// starve us.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
   if (round.untried_ranks.none() && !round.is_reacquiring_released_ranks &&

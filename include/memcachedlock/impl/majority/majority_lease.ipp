@@ -44,8 +44,9 @@ Clock::time_point quorum_valid_until(const Replicas& replicas) {
 /// Acquires the key at the third server for a client that already holds the other two, so that the
 /// lock survives a further server failure.
 ///
-/// After a server restart, the key is acquired immediately, before a waiting client can take it. It
-/// counts toward the majority only once all leases granted before the restart have expired.
+/// A restarted server's replica is acquired without the restart guard, before a waiting client can
+/// take it. However, it counts toward the quorum only once all leases granted before the restart
+/// have expired.
 class MajorityLease::Repair final : public BackgroundOperation {
  public:
   Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, WaitContext wait)
@@ -176,10 +177,10 @@ std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
   return std::nullopt;
 }
 
-/// Returns whether to acquire the key at server `rank` now. If we held the key there and lost it,
-/// an operator may have force-released the whole lock, in which case it must not be acquired again.
-/// After a loss, this therefore returns false until the other replicas have had time to renew,
-/// because a renewal detects a forced release.
+/// Returns whether to acquire the replica `rank` now. A replica that was never held is acquired at
+/// once. One that was lost may have been force-released by an operator, together with the whole
+/// lock, and must then not be acquired again. So wait until the other replicas have had time to
+/// renew, because their renewals would detect a forced release.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
   if (!repair_drivers_[rank].expired() || is_replica_held(replicas_[rank])) return false;

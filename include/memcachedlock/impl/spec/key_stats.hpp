@@ -1,7 +1,6 @@
-// Per-key statistics that this process uses as hints for choosing requests and delays. Different
-// keys may share a KeyStats object, so most results may describe another key and must affect only
-// performance. The functions that take an `item_hash` are the exception, because they detect such
-// collisions.
+// Per-key statistics that this process uses as hints for choosing requests and delays. Keys whose
+// hashes collide share a KeyStats object, so a result may describe another key and must affect only
+// performance. Only the functions that take an `item_hash` detect such collisions.
 //
 // A lock's *record* is the value of its memcached item. Clients append *log operations* to it, and
 // *compact* it by rewriting it without the obsolete ones.
@@ -31,8 +30,8 @@ class KeyStats {
   void learn(const HoldStatistics& hold);
   /// Returns the hold time statistics. The release count is 0, because only the record tracks it.
   [[nodiscard]] HoldStatistics hold() const;
-  /// Returns the statistics to write on release to a record whose statistics are currently
-  /// `previous_stats`.
+  /// Returns the hold time statistics that a release should write to the record. `previous_stats`
+  /// are those that the record has now.
   [[nodiscard]] HoldStatistics hold_stats_after_release(const HoldStatistics& previous_stats) const;
   /// Notes that another client holds the lock, with `waiters` entries in its queue.
   void note_contention(std::size_t waiters);
@@ -53,8 +52,8 @@ class KeyStats {
   /// append a log operation without reading first, because the item might belong to another
   /// application.
   [[nodiscard]] bool is_item_known_as_lock_record(std::size_t item_hash) const;
-  /// Notes that the lock had room for one more holder. `capacity` is the lock's maximum number of
-  /// holders, or 0 if it was full.
+  /// Notes whether the lock had room for one more holder. Pass the lock's maximum number of holders
+  /// as `capacity` if it did, and 0 if it did not.
   void note_free_capacity(std::size_t item_hash, Capacity capacity);
   [[nodiscard]] bool had_room_for(std::size_t item_hash, Capacity capacity) const;
   /// Notes how many holders and obsolete log operations the record had when it was last read.
@@ -65,9 +64,9 @@ class KeyStats {
   void note_near_expiry();
   /// Returns whether the record had at least 8 holders within the last second (see hot_key.hpp).
   [[nodiscard]] bool has_many_holders() const;
-  /// Returns how long an acquire should back off before its first request, so that other clients
-  /// can compact a log that is far too long. Usually returns 0. The call clears the stored log
-  /// length, so each sighting of a long log causes at most one delay.
+  /// Returns how long an acquire should back off before its first request, so that another client's
+  /// `cas` can compact a record with far too many obsolete log operations. Usually returns 0. The
+  /// call resets the statistic, so each read of such a record causes at most one delay.
   [[nodiscard]] std::chrono::microseconds take_compaction_delay();
   /// Notes the server list (LockSpec::server_list_hash) with which this process last held the lock.
   void note_holder_server_list(std::size_t server_list_hash);

@@ -18,9 +18,8 @@ constexpr bool is_short_lease(std::chrono::milliseconds lease) {
 }
 
 /// Returns the TTL of a lock's memcached item when there is one holder and no waiter. This is
-/// normally the lease duration. For the short initial lease of with_zlock(), it is the full
-/// `timeout`, so that a stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules
-/// of growing leases").
+/// normally the lease duration. For a provisional lease, it is the full `timeout`, so that a
+/// stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules of growing leases").
 std::chrono::milliseconds min_item_ttl(const LockSpec& spec, std::chrono::milliseconds lease);
 /// Returns the TTL of a lock's memcached item when there may be waiters. The item also stores their
 /// queue, so it must outlive the holder's lease.

@@ -30,7 +30,8 @@ namespace memcachedlock::detail {
 /// The number of servers that keep a key with LockOptions::majority.
 constexpr std::size_t max_replicas = 3;
 
-/// Returns the options with each one that does not apply to this lock reset to its default.
+/// Returns `requested_options` after resetting the options that do not apply to this lock to their
+/// defaults.
 inline LockOptions effective_options(const LockOptions& requested_options, LockType type) {
   LockOptions options = requested_options;
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
@@ -69,7 +70,8 @@ struct LockSpec {
   /// Returns whether this is a majority lock as a whole, rather than an ordinary lock or one
   /// replica.
   [[nodiscard]] bool is_majority() const noexcept { return options.majority && !is_replica; }
-  /// Returns at how many servers a client must acquire the key in order to hold the lock.
+  /// Returns the number of servers at which a client must acquire the key in order to hold the
+  /// lock.
   [[nodiscard]] std::size_t quorum_size() const noexcept {
     return is_majority() ? max_replicas / 2 + 1 : 1;
   }
@@ -178,9 +180,10 @@ class RoutedLock {
     return membership_ == &spec_->cluster->membership();
   }
 
-  /// Returns the lease duration that an acquire should write now. A short initial lease is raised
-  /// to at least 16 round trips, because it must leave time for the acquire's response and for the
-  /// first renewal, which takes five round trips if it has to connect.
+  /// Returns the lease duration that an acquire should write now. A growing lease starts at no less
+  /// than 16 round-trip times (up to `timeout`), because it must last until the acquire's response
+  /// has arrived and the first renewal has finished. That renewal alone takes five round trips if
+  /// it has to connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->has_growing_lease()) return spec_->options.timeout;
     const auto min_lease = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());

@@ -76,8 +76,8 @@ class RenewalPolicy {
   /// resumed the lease.
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return full_length_.load(); }
   void lengthen(std::chrono::milliseconds length) noexcept;
-  /// Returns the duration that a renewal should request now, given the `last_length` duration
-  /// granted.
+  /// Returns the duration that a renewal should request now. `last_length` is the duration for
+  /// which the lease was last granted or renewed.
   [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last_length) const;
 
   /// Returns whether the application has requested LockOptions::renew.
@@ -91,13 +91,13 @@ class RenewalPolicy {
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
   /// length().
   [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_limit_.load(); }
-  /// Starts the period during which the lease is renewed (see limit()) over from now.
+  /// Recomputes limit() as if the lease had been acquired now.
   void restart_renewal_limit() noexcept { renewal_limit_.store(renewal_limit_from_now()); }
   /// Enables background renewal for up to `max_hold`, because a reentrant acquire has requested it.
   /// Has no effect if renewal is already enabled, so the first `max_hold` wins. REQUIRES:
   /// !is_provisional().
   void renew_for(std::chrono::milliseconds max_hold) noexcept;
-  /// Enables renewal for one server's part of a majority lock, until the `limit` of the whole lock.
+  /// Enables renewal for a replica of a majority lock. `limit` is the limit() of the whole lock.
   void renew_until(Clock::time_point limit) noexcept;
 
  private:

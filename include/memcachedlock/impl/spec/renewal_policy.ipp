@@ -55,8 +55,8 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
 }
 
 /// The next thread may take over this lease's entry, including its fencing token, only if no
-/// application code has seen that token. A short initial lease also stops being reusable at
-/// use_full_length(), which is called when other code is about to rely on the lease.
+/// application code has seen that token. A provisional lease stops being reusable even earlier, at
+/// use_full_length(), because that call means that other code is about to rely on the lease.
 bool RenewalPolicy::is_entry_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
@@ -66,8 +66,8 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaini
   if (!inner.relies_on_lease) return false;
   if (is_provisional() || is_entry_reusable()) return true;
 
-  // A nested lock that is fail-open, or that has asked for a short initial lease itself, does not
-  // need a full `timeout` of protection, so it accepts the lease as it is.
+  // A nested lock that is fail-open, or that has asked for a first lease itself, does not need a
+  // full `timeout` of protection, so it accepts the lease as it is.
   if (inner.is_fail_open() || inner.has_growing_lease()) return false;
 
   // A nested fail-closed lock normally accepts the outermost lock's lease as it is. However, if the
