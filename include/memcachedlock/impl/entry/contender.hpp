@@ -157,7 +157,7 @@ class Contender {
   /// record if we already have an entry, if the queue was full at the last read, or if a thread of
   /// this process held the lock then.
   [[nodiscard]] bool may_write_new_entry() const noexcept;
-  std::optional<CompactionDelay> take_compaction_pause();
+  std::optional<CompactionDelay> take_compaction_delay();
   /// Processes a response, and sends further requests until the result of try_acquire() is known.
   Attempt process_response(Response response);
   /// Parses the record in `response` and updates the key's statistics. Throws ServerError if the
@@ -170,7 +170,7 @@ class Contender {
   /// lock.
   void new_acquisition_id();
 
-  void note_that_we_hold_lock(const Record& record);
+  void note_entry_is_holder(const Record& record);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& record, const Snapshot& snapshot);
@@ -181,7 +181,8 @@ class Contender {
   /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
   /// list change, the result may name another server at which to lock the key.
   Attempt validate_and_complete_grant(const Snapshot& snapshot, Record record,
-                                      Clock::time_point started, std::chrono::milliseconds lease,
+                                      Clock::time_point lease_start,
+                                      std::chrono::milliseconds lease,
                                       GrantConfirmation confirmation);
 
   /// Summarizes a record in which we do not hold the lock, so that next_action() can choose our
@@ -263,14 +264,14 @@ class Contender {
   // tells waiters to wait for the stored expiry time instead of timing our lease themselves. If one
   // of our writes got no response, we rely on the lease only after two consecutive responses have
   // shown this.
-  bool was_bounded_flag_seen_cleared_ = false;
+  bool was_unbounded_in_last_read_ = false;
   LastReadResult last_read_result_ = LastReadResult::none;
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
   // append failed because the item is full.
   std::uint64_t cas_id_before_enqueue_ = 0;
   QueueJoinPolicy queue_join_policy_;
   RestartGuard restart_guard_;
-  bool may_pause_for_compaction_;  // the acquire may still pause once to let others compact the log
+  bool may_delay_for_compaction_;  // the acquire may still pause once to let others compact the log
 };
 
 /// Removes a waiter's entry from the lock's queue in memcached, when the waiter has given up and no

@@ -53,7 +53,7 @@ constexpr std::size_t max_queued_waiters = 200;
 // If at least this much of its wait timeout remains, a waiter joins the queue even when the typical
 // hold time suggests that its turn will come too late, because the holders may release sooner than
 // usual.
-constexpr milliseconds min_wait_to_always_enqueue{5};
+constexpr milliseconds always_enqueue_wait_threshold{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
 constexpr int max_wait_refreshes = 4;
@@ -109,7 +109,7 @@ void update_key_stats(const Record& record, const RoutedLock& lock,
 /// queue and leaving it again would delay others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto remaining = until - Clock::now();
-  return remaining >= min_wait_to_always_enqueue ||
+  return remaining >= always_enqueue_wait_threshold ||
          static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < remaining;
 }
 
@@ -138,7 +138,7 @@ Contention contention_of(const Record& record, const AcquireState& state,
 
 /// Returns the exception that is being handled. A library Error is recreated to name `key`, because
 /// the request that failed was shared by several keys.
-std::exception_ptr current_error_for(const Key& key) noexcept try {
+std::exception_ptr current_exception_for_key(const Key& key) noexcept try {
   try {
     throw;
   } catch (const Error& error) {
@@ -156,7 +156,7 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
       queue_wait_(routed_lock(), std::move(wake)),
       expired_entries_(routed_lock()),
       restart_guard_(spec().options.restart_guard),
-      may_pause_for_compaction_(wait_mode != WaitMode::no_wait) {}
+      may_delay_for_compaction_(wait_mode != WaitMode::no_wait) {}
 
 // A single attempt to acquire the lock
 
@@ -188,7 +188,7 @@ Contender::Attempt Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     if (prefetch_result_) return process_response(take_prefetched_response());
     if (const auto grant = queue_wait_.take_grant()) return accept_grant_notice(*grant);
 
-    if (const auto pause = take_compaction_pause()) return *pause;
+    if (const auto pause = take_compaction_delay()) return *pause;
     return process_response(send_first_request());
   } catch (const std::exception& error) {
     clean_up_after_error(error);
@@ -211,9 +211,11 @@ Response Contender::send_first_request() {
 
   // Append without reading first only if the item was recently seen to be a lock record. Otherwise
   // the append could corrupt another application's item (PROTOCOL.md, "Rules of the record").
-  const bool expects_queue = may_queue() && stats.contended() &&
-                             stats.is_item_known_as_lock_record(routed_lock().item_hash());
-  if (expects_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
+  const bool expects_to_wait_in_queue =
+      may_queue() && stats.contended() &&
+      stats.is_item_known_as_lock_record(routed_lock().item_hash());
+  if (expects_to_wait_in_queue &&
+      may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
     return writer_.enqueue(begin_wait());
 
   // `add` fails if there is a record, so two clients can't both find the key free.
@@ -228,9 +230,9 @@ bool Contender::may_write_new_entry() const noexcept {
 /// Returns a pause if the lock's log has grown too long, at most once per acquire. Compacting the
 /// log needs a `cas`, which would keep failing if new clients appended their entries without a
 /// pause.
-std::optional<Contender::CompactionDelay> Contender::take_compaction_pause() {
-  if (!may_write_new_entry() || !may_pause_for_compaction_) return std::nullopt;
-  may_pause_for_compaction_ = false;
+std::optional<Contender::CompactionDelay> Contender::take_compaction_delay() {
+  if (!may_write_new_entry() || !may_delay_for_compaction_) return std::nullopt;
+  may_delay_for_compaction_ = false;
   const auto pause = spec().stats.take_compaction_delay();
   if (pause.count() <= 0) return std::nullopt;
   return CompactionDelay{Clock::now() + pause};
@@ -242,8 +244,9 @@ Contender::Attempt Contender::process_response(Response response) {
   int add_retries = 0;
   int refresh_count = 0;
   Action last_action = Action::nothing;
-  for (int tries = 0; tries < max_contended_attempts; ++tries) {
-    if (const auto restart_block = detect_block_after_restart(response)) return *restart_block;
+  for (int tries = 0; tries < max_acquire_or_release_tries; ++tries) {
+    if (const auto blocked_by_guard = detect_block_after_restart(response))
+      return *blocked_by_guard;
 
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
@@ -265,14 +268,14 @@ Contender::Attempt Contender::process_response(Response response) {
     // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
     // leases").
     if (record.holds(writer_.acquisition_id())) {
-      note_that_we_hold_lock(record);
-      auto next = write_if_lease_not_valid(record, response.snapshot);
-      if (!next) {
+      note_entry_is_holder(record);
+      auto next_response = write_if_lease_not_valid(record, response.snapshot);
+      if (!next_response) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
                                            writer_.written().started, writer_.lease(),
                                            GrantConfirmation::done);
       }
-      response = *std::move(next);
+      response = *std::move(next_response);
       continue;
     }
 
@@ -335,10 +338,11 @@ void Contender::new_acquisition_id() {
 
 // When the record shows us as a holder
 
-void Contender::note_that_we_hold_lock(const Record& record) {
-  const bool was_granted = is_in_record_ && !record.find(writer_.acquisition_id())->confirmed;
+void Contender::note_entry_is_holder(const Record& record) {
+  const bool is_unconfirmed_grant =
+      is_in_record_ && !record.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
-  if (was_granted && queue_wait_.mark_grant_seen())
+  if (is_unconfirmed_grant && queue_wait_.mark_grant_seen())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
@@ -350,33 +354,35 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& record
                                                             const Snapshot& snapshot) {
   assert(record.holds(writer_.acquisition_id()));
   const Entry& our_entry = *record.find(writer_.acquisition_id());
-  const EntryWriter::LastWrite& written = writer_.written();
+  const EntryWriter::LastWrite& last_write = writer_.written();
   const milliseconds lease = writer_.lease();
-  const bool item_outlives_lease = record.item_outlives_entry(our_entry, written.did_set_item_ttl);
-  const bool shows_our_write =
-      our_entry.count >= written.count && (written.is_bounded || !our_entry.is_bounded());
-  const bool was_flag_already_seen_cleared = was_bounded_flag_seen_cleared_;
-  was_bounded_flag_seen_cleared_ = shows_our_write && !written.is_bounded;
+  const bool item_outlives_lease =
+      record.item_outlives_entry(our_entry, last_write.did_set_item_ttl);
+  const bool was_last_write_applied =
+      our_entry.count >= last_write.count && (last_write.is_bounded || !our_entry.is_bounded());
+  const bool was_unbounded_in_last_read = was_unbounded_in_last_read_;
+  was_unbounded_in_last_read_ = was_last_write_applied && !last_write.is_bounded;
 
   // Our write did not take effect, so write again. A `cas` is needed only to extend the item's TTL.
   // If ours failed but another client has extended the TTL far enough, append a renewal instead,
   // because an append cannot fail on a concurrent write.
-  if (!shows_our_write) {
+  if (!was_last_write_applied) {
     const bool lost_cas_race =
-        written.did_set_item_ttl && record.expiry != 0 && item_outlives_lease;
+        last_write.did_set_item_ttl && record.expiry != 0 && item_outlives_lease;
     return lost_cas_race ? writer_.extend(our_entry, lease) : rewrite_with_lease(record, snapshot);
   }
 
   // Renew the entry if we have not yet confirmed that we got the lock, or if its stored expiry
   // time is earlier than the one that we wrote.
-  if (!our_entry.confirmed || our_entry.end < written.end) return writer_.extend(our_entry, lease);
+  if (!our_entry.confirmed || our_entry.end < last_write.end)
+    return writer_.extend(our_entry, lease);
 
   // Waiters time our lease from when they see our entry's `count` change, whereas we time it from
   // our latest write. If an earlier write got no response, the change may come from that write, so
   // waiters could remove us while we still rely on the lease. In that case extend() tells waiters
   // to use the stored expiry time instead, and we repeat it until two consecutive responses show
   // that it took effect (PROTOCOL.md, "Rules of watched leases").
-  if (writer_.unacked_writes() > 0 && !was_flag_already_seen_cleared)
+  if (writer_.unacked_writes() > 0 && !was_unbounded_in_last_read)
     return writer_.extend(our_entry, lease);
 
   // Either the item would expire during our lease, or the lease duration stored in our entry is too
@@ -399,7 +405,7 @@ Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) 
 }
 
 Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapshot, Record record,
-                                                          Clock::time_point started,
+                                                          Clock::time_point lease_start,
                                                           milliseconds lease,
                                                           GrantConfirmation confirmation) {
   assert(snapshot.lock && record.includes(writer_.acquisition_id()));
@@ -410,9 +416,9 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
   // limited time, measured from `cohort_.since`. That period normally begins when our request was
   // sent. If the threads can pass the lock without contacting memcached, it begins now, so that a
   // slow response does not use it up.
-  const bool cohort_starts_at_request = confirmed && !spec().may_reuse_entry();
+  const bool starts_cohort_at_send_time = confirmed && !spec().may_reuse_entry();
   if (cohort_.hand_over_count == 0)
-    cohort_.since = cohort_starts_at_request ? started : Clock::now();
+    cohort_.since = starts_cohort_at_send_time ? lease_start : Clock::now();
 
   // The server metadata was read together with the record. It shows whether all clients use our
   // server list, and whether the server was restarted or flushed (PROTOCOL.md, "Rules of the server
@@ -438,7 +444,7 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
                   .home = HomeServer(routed_lock().server(), admission.metadata),
                   .incarnation = admission.cache_generation.incarnation,
                   .fencing_epoch = fencing_epoch,
-                  .started = started,
+                  .started = lease_start,
                   .lease = lease,
                   .confirmed = confirmed,
                   .cohort = cohort_,
@@ -498,14 +504,14 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
 void Contender::note_that_we_are_queued(const Record& record, const Response& response,
                                         const AcquireState& state) {
   is_in_record_ = true;
-  queue_wait_.record_poll(record, *record.find(writer_.acquisition_id()), response,
-                          writer_.written());
+  queue_wait_.note_poll(record, *record.find(writer_.acquisition_id()), response,
+                        writer_.written());
 
   // If we are the first waiter, send the holder a datagram to say so. When the holder unlocks, it
   // then skips its usual attempt to delete the item, which would fail, and notifies us promptly.
   Server& server = routed_lock().server();
-  const bool has_become_first = state.is_newly_queued && state.position == 0U;
-  if (has_become_first && server.notifier().is_on())
+  const bool joined_as_first_waiter = state.is_newly_queued && state.position == 0U;
+  if (joined_as_first_waiter && server.notifier().is_on())
     server.notifier().socket().notify_of_waiter(record.entries.front());
 }
 
@@ -532,12 +538,12 @@ void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
       state.may_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, record.waiters());
 
   // Other clients presume a waiter dead, and remove it, if it does not write to its entry within
-  // `refresh_period`. So refresh our entry after half of that time.
+  // `max_refresh_interval`. So refresh our entry after half of that time.
   if (state.position) {
-    const milliseconds refresh_period =
+    const milliseconds max_refresh_interval =
         std::min(queue_wait_.entry_lifetime(), expired_entries_.max_time_without_write());
     state.needs_refresh = needs_rewrite(record, routed_lock()) ||
-                          Clock::now() >= writer_.written().started + refresh_period / 2;
+                          Clock::now() >= writer_.written().started + max_refresh_interval / 2;
   }
 
   if (state.is_full) {
@@ -562,7 +568,7 @@ Response Contender::perform_action(Action action, const Record& record, Cas cas)
     case Action::refresh_wait:
       if (needs_rewrite(record, routed_lock())) return writer_.replace(record, cas);
       return writer_.extend(*record.find(writer_.acquisition_id()),
-                            queue_wait_.raise_lifetime_for_refresh());
+                            queue_wait_.extend_entry_lifetime());
     case Action::remove_expired:
       expired_entries_.warn_if_holder_expired(record);
       if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(record, cas.id))
@@ -695,22 +701,22 @@ void Contender::forget() noexcept {
 }
 
 void Contender::dequeue_async() noexcept {
-  const bool has_response = prefetch_result_ && !prefetch_result_->error;
-  bool may_be_stored = is_in_record_ || writer_.may_have_stored_entry();
+  const bool has_prefetch_succeeded = prefetch_result_ && !prefetch_result_->error;
+  bool may_entry_be_stored = is_in_record_ || writer_.may_have_stored_entry();
 
   // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
   // nothing to remove.
-  if (has_response && !prefetch_result_->response.snapshot.matches_sent_value) {
+  if (has_prefetch_succeeded && !prefetch_result_->response.snapshot.matches_sent_value) {
     try {
       const auto record = parse_record(prefetch_result_->response.snapshot.lock);
-      may_be_stored = record && record->includes(writer_.acquisition_id());
+      may_entry_be_stored = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // out of memory; removing an absent entry is harmless
     }
   }
 
-  if (may_be_stored) {
+  if (may_entry_be_stored) {
     schedule_removal(routed_lock(), writer_.acquisition_id(),
-                     is_in_record_ || has_response ? WasStored::yes : WasStored::maybe);
+                     is_in_record_ || has_prefetch_succeeded ? WasStored::yes : WasStored::maybe);
   }
   forget();
 }
@@ -765,12 +771,12 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
 
     // Fast path: the server has not been restarted or flushed since this acquire last checked.
     const Snapshot& snapshot = response.snapshot;
-    const bool may_have_been_reset = needs_restart_guard_check(snapshot);
-    if (!may_have_been_reset &&
+    const bool may_be_new_cache_generation = needs_restart_guard_check(snapshot);
+    if (!may_be_new_cache_generation &&
         snapshot.incarnation == writer_.checked_cache_generation().incarnation)
       return std::nullopt;
 
-    if (may_have_been_reset) withdraw_entry(response);
+    if (may_be_new_cache_generation) withdraw_entry(response);
     const Admission admission = routed_lock().admit(snapshot, restart_guard_);
     if (!admission.is_admitted) {
       if (!snapshot.lock) forget();
@@ -779,7 +785,7 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
     }
 
     writer_.set_checked_cache_generation(admission.cache_generation);
-    if (!may_have_been_reset) return std::nullopt;
+    if (!may_be_new_cache_generation) return std::nullopt;
     response = writer_.read_with_metadata();
   }
   raise_out_of_memory(routed_lock().server(), spec().key);
@@ -903,17 +909,18 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
 // Prefetching, which lets the keys of a LockSet share their first round trip
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> contenders) noexcept {
-  bool has_response = true;
+  bool did_all_requests_succeed = true;
   for_each_chunk(contenders, Server::max_locks_per_request, [&](std::span<Contender* const> chunk) {
     try {
       prefetch_in_one_request(server, chunk);
     } catch (...) {
-      has_response = false;
+      did_all_requests_succeed = false;
       for (Contender* contender : chunk)
-        contender->prefetch_result_ = PrefetchResult{{}, current_error_for(contender->spec().key)};
+        contender->prefetch_result_ =
+            PrefetchResult{{}, current_exception_for_key(contender->spec().key)};
     }
   });
-  return has_response;
+  return did_all_requests_succeed;
 }
 
 void Contender::prefetch_in_one_request(Server& server, std::span<Contender* const> contenders) {
@@ -945,9 +952,9 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
 }
 
 Response Contender::take_prefetched_response() {
-  PrefetchResult prefetched = *std::exchange(prefetch_result_, std::nullopt);
-  if (prefetched.error) std::rethrow_exception(prefetched.error);
-  return std::move(prefetched.response);
+  PrefetchResult prefetch_result = *std::exchange(prefetch_result_, std::nullopt);
+  if (prefetch_result.error) std::rethrow_exception(prefetch_result.error);
+  return std::move(prefetch_result.response);
 }
 
 /// After the server was unresponsive, keys may still appear to be held by entries that this process
@@ -1022,11 +1029,11 @@ std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::st
                                                         HomeServer first, InheritedToken fence,
                                                         milliseconds lease) {
   OwnerId owner = lock->options.owner;
-  Contender second(
+  Contender second_contender(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);
-  second.home_servers().set_first_server(std::move(first), 0, fence);
-  second.skip_restart_guard();
-  auto result = second.try_acquire({.until = Contender::do_not_queue});
+  second_contender.home_servers().set_first_server(std::move(first), 0, fence);
+  second_contender.skip_restart_guard();
+  auto result = second_contender.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;
 }

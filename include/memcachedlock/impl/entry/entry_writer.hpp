@@ -70,7 +70,7 @@ class EntryWriter {
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
   /// Makes this writer responsible for an existing entry that another thread of this process wrote.
   /// The second argument describes that thread's last write.
-  void take_over(std::string acquisition_id, const LastWrite& written) noexcept;
+  void take_over(std::string acquisition_id, const LastWrite& last_write) noexcept;
 
   /// Identifies the server's state when this acquire last checked that the server may grant locks.
   /// The value changes with each restart or flush. If the server has restarted since that check,
@@ -91,14 +91,14 @@ class EntryWriter {
   /// several such requests in one round trip.
   [[nodiscard]] Server::Write prepare_add();
   [[nodiscard]] Response process_add_response(Snapshot&& snapshot, Clock::time_point sent_at);
-  /// Appends our entry as a waiter that expires after `length`. The entry holds the lock
+  /// Appends our entry as a waiter that expires after `entry_lifetime`. The entry holds the lock
   /// immediately if its mode is compatible with all entries ahead of it.
-  Response enqueue(std::chrono::milliseconds length);
+  Response enqueue(std::chrono::milliseconds entry_lifetime);
   /// enqueue(), or add() if there is no record.
-  Response enqueue_or_add(std::chrono::milliseconds length);
-  /// Restarts the entry's lease or wait, so that it lasts for `length`. `our_entry` is the entry
-  /// as it was last read.
-  Response extend(const Entry& our_entry, std::chrono::milliseconds length);
+  Response enqueue_or_add(std::chrono::milliseconds entry_lifetime);
+  /// Restarts the entry's lease or wait, so that it lasts for `entry_lifetime`. `our_entry` is the
+  /// entry as it was last read.
+  Response extend(const Entry& our_entry, std::chrono::milliseconds entry_lifetime);
   Response append(std::string log_ops);
   /// Rewrites the record with a `cas`. If we are a holder in `record`, this write starts our lease.
   Response replace(Record record, const Cas& cas);
@@ -108,12 +108,12 @@ class EntryWriter {
   [[nodiscard]] std::optional<Record> take_record(Response& response);
 
  private:
-  /// Builds the request that appends our entry as a waiter that expires after `length`.
-  [[nodiscard]] Server::Write make_enqueue_request(std::chrono::milliseconds length) const;
+  /// Builds the request that appends our entry as a waiter that expires after `entry_lifetime`.
+  [[nodiscard]] Server::Write make_enqueue_request(std::chrono::milliseconds entry_lifetime) const;
   Response send(const Server::Write& write);
   /// Sends a write that may increment the entry's `count`. If the write gets no response or has to
   /// be resent, it may still arrive later, so it is counted in unacked_writes().
-  Response send_tracking_unacked(const Server::Write& write);
+  Response send_and_count_if_unacked(const Server::Write& write);
 
   LockRequest lock_request_;
   const RoutedLock& lock_ = lock_request_.lock;

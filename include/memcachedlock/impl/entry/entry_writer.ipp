@@ -44,9 +44,9 @@ EntryWriter::EntryWriter(LockRequest&& lock_request)
     : lock_request_(std::move(lock_request)), acquisition_id_(next_acquisition_id()) {}
 
 void EntryWriter::new_acquisition_id() {
-  std::string next = next_acquisition_id();  // may throw, so call it before changing any state
+  std::string new_id = next_acquisition_id();  // may throw, so call it before changing any state
   retire_acquisition_id();
-  acquisition_id_ = std::move(next);
+  acquisition_id_ = std::move(new_id);
   unacked_writes_ = 0;
 }
 
@@ -55,10 +55,10 @@ void EntryWriter::retire_acquisition_id() noexcept {
   may_have_stored_entry_ = false;
 }
 
-void EntryWriter::take_over(std::string acquisition_id, const LastWrite& written) noexcept {
+void EntryWriter::take_over(std::string acquisition_id, const LastWrite& last_write) noexcept {
   acquisition_id_ = std::move(acquisition_id);
   may_have_stored_entry_ = true;
-  last_write_ = written;
+  last_write_ = last_write;
 }
 
 Response EntryWriter::read() {
@@ -79,7 +79,7 @@ Response EntryWriter::send(const Server::Write& write) {
   return {write_record(lock_.server(), write, expects_many_holders), sent_at};
 }
 
-Response EntryWriter::send_tracking_unacked(const Server::Write& write) {
+Response EntryWriter::send_and_count_if_unacked(const Server::Write& write) {
   ++unacked_writes_;
   Response response = send(write);
   if (!response.snapshot.was_resent) --unacked_writes_;
@@ -107,18 +107,19 @@ Response EntryWriter::add() {
   return process_add_response(std::move(response.snapshot), response.sent_at);
 }
 
-Server::Write EntryWriter::make_enqueue_request(milliseconds length) const {
+Server::Write EntryWriter::make_enqueue_request(milliseconds entry_lifetime) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
   entry.end = expiry_filled_at_send;
   entry.notify_address =
       std::string(address_filled_at_send);  // the temporary avoids a false g++ 12 warning
-  Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
+  Server::Write write{
+      .key = &lock_->key, .command = Server::Command::append, .wait = entry_lifetime};
   append_join_op(write.log_ops, entry);
   return write;
 }
 
-Response EntryWriter::enqueue(milliseconds length) {
-  Server::Write write = make_enqueue_request(length);
+Response EntryWriter::enqueue(milliseconds entry_lifetime) {
+  Server::Write write = make_enqueue_request(entry_lifetime);
   write.incarnation = checked_cache_generation_.incarnation;
   write.stored = &may_have_stored_entry_;
   write.is_read_on_retry = true;
@@ -127,11 +128,11 @@ Response EntryWriter::enqueue(milliseconds length) {
   return response;
 }
 
-Response EntryWriter::enqueue_or_add(milliseconds length) {
+Response EntryWriter::enqueue_or_add(milliseconds entry_lifetime) {
   Server::Write write = prepare_add();
   write.command = Server::Command::append_or_add;
-  write.log_ops = make_enqueue_request(length).log_ops;
-  write.wait = length;
+  write.log_ops = make_enqueue_request(entry_lifetime).log_ops;
+  write.wait = entry_lifetime;
   write.is_read_on_retry = true;
   Response response = send(write);
   if (response.snapshot.matches_sent_value)
@@ -140,10 +141,10 @@ Response EntryWriter::enqueue_or_add(milliseconds length) {
   return response;
 }
 
-Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
+Response EntryWriter::extend(const Entry& our_entry, milliseconds entry_lifetime) {
   Server::Write write{.key = &lock_->key,
                       .command = Server::Command::append,
-                      .wait = length,
+                      .wait = entry_lifetime,
                       .stored = &may_have_stored_entry_};
   // `is_bounded` promises waiters that our lease is no longer than the duration stored in the
   // entry, so that they may remove the entry after that time. We cannot promise that if our lease
@@ -151,7 +152,7 @@ Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
   // still be in flight.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
   append_renew_op(write.log_ops, acquisition_id_, expiry_filled_at_send, is_bounded);
-  Response response = send_tracking_unacked(write);
+  Response response = send_and_count_if_unacked(write);
   last_write_ = {.started = response.sent_at,
                  .end = response.snapshot.end,
                  .count = our_entry.count + 1,
@@ -181,12 +182,12 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
     if (sent_record_->entries.size() == 1)
       lifetime.item = record_lifetime_for_new_lease(acquisition_id_, lock_request_).item;
   }
-  Response response = send_tracking_unacked({.key = &lock_->key,
-                                             .command = Server::Command::cas,
-                                             .record = &*sent_record_,
-                                             .lifetime = lifetime,
-                                             .cas = cas,
-                                             .stored = &may_have_stored_entry_});
+  Response response = send_and_count_if_unacked({.key = &lock_->key,
+                                                 .command = Server::Command::cas,
+                                                 .record = &*sent_record_,
+                                                 .lifetime = lifetime,
+                                                 .cas = cas,
+                                                 .stored = &may_have_stored_entry_});
   if (is_holder)
     last_write_ = {.started = response.sent_at,
                    .end = our_entry->end,

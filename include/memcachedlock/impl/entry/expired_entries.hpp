@@ -35,7 +35,7 @@ class ExpiredEntries {
   /// Whether this acquire has seen expired entries, including ones that it is leaving for the
   /// waiters ahead of it to remove.
   [[nodiscard]] bool has_seen_expired_entries() const noexcept {
-    return expiry_first_seen_at_.has_value();
+    return expired_entry_first_seen_at_.has_value();
   }
   /// How long we may wait without writing to our queue entry before other clients presume us dead.
   /// Normally there is no such limit. But when a client was granted the lock and fails to
@@ -61,7 +61,7 @@ class ExpiredEntries {
   explicit ExpiredEntries(const RoutedLock& lock) : lock_(lock) {}
 
  private:
-  [[nodiscard]] bool has_exceeded_lease(const Entry& holder, Clock::time_point since,
+  [[nodiscard]] bool has_exceeded_lease(const Entry& holder, Clock::time_point unchanged_since,
                                         Clock::time_point now);
   void find_by_our_clock(const Record& record, const std::string& acquisition_id);
   void find_by_server_clock(const Record& record, const std::string& acquisition_id,
@@ -73,7 +73,7 @@ class ExpiredEntries {
   /// The acquisition ids of the waiters that wrote nothing while a new holder failed to confirm
   /// its grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;
-  std::optional<Clock::time_point> expiry_first_seen_at_;
+  std::optional<Clock::time_point> expired_entry_first_seen_at_;
   std::chrono::milliseconds max_time_without_write_ = std::chrono::milliseconds::max();
   Clock::time_point latest_poll_time_ = Clock::time_point::max();
   // For each entry of the record, when this process first saw it in its current state.

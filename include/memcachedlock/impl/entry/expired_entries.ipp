@@ -32,7 +32,7 @@ Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + mi
 /// nothing during that timeout. A live waiter needs three intervals to avoid this: one to notice
 /// the grant, one to see that the confirmation is late, and one to write to its own entry. So the
 /// interval is at most a third of the timeout.
-milliseconds poll_interval_behind(const Entry& entry) {
+milliseconds max_poll_interval_behind(const Entry& entry) {
   return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }
 
@@ -62,24 +62,24 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
 }
 
 /// Whether our own clock shows that `holder` has outlived its lease, or its time to confirm the
-/// grant. `since` is when this process first saw the holder's latest write, so the lease began no
-/// later than that. As a side effect, moves our next poll (`latest_poll_time_`) forward to when the
-/// holder will expire, and sets `max_time_without_write_` if its confirmation is late.
-bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
+/// grant. `unchanged_since` is when this process first saw the holder's latest write, so the lease
+/// began no later than that. As a side effect, moves our next poll (`latest_poll_time_`) forward to
+/// when the holder will expire, and sets `max_time_without_write_` if its confirmation is late.
+bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point unchanged_since,
                                         Clock::time_point now) {
-  const milliseconds allowed_time =
+  const milliseconds lease_or_grace =
       holder.confirmed ? holder.lease : grant_confirmation_timeout(holder);
-  if (const auto confirmation_overdue_at = since + poll_interval_behind(holder);
+  if (const auto confirmation_overdue_at = unchanged_since + max_poll_interval_behind(holder);
       !holder.confirmed) {
     if (now >= confirmation_overdue_at)
-      max_time_without_write_ = std::min(max_time_without_write_, allowed_time);
+      max_time_without_write_ = std::min(max_time_without_write_, lease_or_grace);
     if (now < confirmation_overdue_at && is_short_lease(holder.lease))
       latest_poll_time_ = std::min(latest_poll_time_, confirmation_overdue_at);
   }
-  const auto end = since + allowed_time + drift_allowance(allowed_time);
-  latest_poll_time_ =
-      std::min(latest_poll_time_, now < end ? end : now + Backoff::max_pause_in_queue);
-  return now >= end && (!holder.confirmed || holder.is_bounded() || holder.end == 0);
+  const auto expires_at = unchanged_since + lease_or_grace + drift_allowance(lease_or_grace);
+  latest_poll_time_ = std::min(latest_poll_time_,
+                               now < expires_at ? expires_at : now + Backoff::max_pause_in_queue);
+  return now >= expires_at && (!holder.confirmed || holder.is_bounded() || holder.end == 0);
 }
 
 /// Finds the holders whose lease has expired by our own clock. They can be removed at once without
@@ -87,26 +87,26 @@ bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point s
 void ExpiredEntries::find_by_our_clock(const Record& record, const std::string& acquisition_id) {
   const auto now = Clock::now();
   unchanged_since_ = observe_entries(lock_, record, now);
-  const std::vector<Clock::time_point>& since = unchanged_since_;
+  const std::vector<Clock::time_point>& unchanged_since = unchanged_since_;
   const std::size_t holders = record.holders();
-  auto latest_expired_grant_time = Clock::time_point::min();
+  auto newest_overdue_grant_seen_at = Clock::time_point::min();
   for (std::size_t i = 0; i < holders; ++i) {
     const Entry& holder = record.entries[i];
-    if (!has_exceeded_lease(holder, since[i], now)) continue;
+    if (!has_exceeded_lease(holder, unchanged_since[i], now)) continue;
     expired_.emplace_back(holder.acquisition_id, holder.count);
     if (!holder.confirmed)
-      latest_expired_grant_time = std::max(latest_expired_grant_time, since[i]);
+      newest_overdue_grant_seen_at = std::max(newest_overdue_grant_seen_at, unchanged_since[i]);
   }
   // While a new holder is late in confirming its grant, every live waiter writes to its own
   // entry. A waiter whose entry has not changed since that grant is therefore presumed dead.
   for (std::size_t i = holders; i < record.entries.size(); ++i) {
     const std::string& waiter = record.entries[i].acquisition_id;
-    if (since[i] <= latest_expired_grant_time && waiter != acquisition_id)
+    if (unchanged_since[i] <= newest_overdue_grant_seen_at && waiter != acquisition_id)
       inactive_waiters_.push_back(waiter);
   }
   for (const Entry& entry : entries_before(record, acquisition_id)) {
     if (!entry.confirmed && is_short_lease(entry.lease))
-      latest_poll_time_ = std::min(latest_poll_time_, now + poll_interval_behind(entry));
+      latest_poll_time_ = std::min(latest_poll_time_, now + max_poll_interval_behind(entry));
   }
 }
 
@@ -119,7 +119,7 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
   const std::size_t holders = record.holders();
   const auto entries_ahead = entries_before(record, acquisition_id);
   std::size_t waiters_ahead = 0;  // waiters ahead that may remove entries first
-  bool may_have_expired = false;
+  bool needs_server_time = false;
   for (std::size_t i = 0; i < entries_ahead.size(); ++i) {
     const bool seems_expired =
         entries_ahead[i].end != 0 && lock_.server().clock().seems_expired(entries_ahead[i].end);
@@ -129,46 +129,48 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
     const bool may_expire_within_second =
         !defers_to_earlier_waiters && entries_ahead[i].end != 0 &&
         lock_.server().clock().seems_expired(entries_ahead[i].end - 1);
-    may_have_expired = may_have_expired || seems_expired || may_expire_within_second;
+    needs_server_time = needs_server_time || seems_expired || may_expire_within_second;
     if (defers_to_earlier_waiters && i >= holders && !seems_expired) ++waiters_ahead;
   }
   const Clock::duration removal_delay =
       removal_delay_per_waiter * static_cast<int>(std::min(waiters_ahead, max_waiters_to_defer_to));
-  const auto is_removal_delay_over = [&] { return now >= *expiry_first_seen_at_ + removal_delay; };
-  if (expiry_first_seen_at_ && !is_removal_delay_over()) return;
-  const std::int64_t server_time = may_have_expired ? lock_.server().time(lock_->key) : 0;
+  const auto is_removal_delay_over = [&] {
+    return now >= *expired_entry_first_seen_at_ + removal_delay;
+  };
+  if (expired_entry_first_seen_at_ && !is_removal_delay_over()) return;
+  const std::int64_t server_time = needs_server_time ? lock_.server().time(lock_->key) : 0;
   for (const Entry& entry : entries_ahead) {
     if (entry.has_ended(server_time)) expired_.emplace_back(entry.acquisition_id, entry.count);
   }
   if (!expired_.empty()) {
-    if (!expiry_first_seen_at_) expiry_first_seen_at_ = now;
+    if (!expired_entry_first_seen_at_) expired_entry_first_seen_at_ = now;
     if (!is_removal_delay_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(record.entries).first(holders), &Entry::confirmed)) {
     // Nothing has expired, so reset the timer with which we give the waiters ahead of us the first
     // chance to remove an expired entry. Keep it running while a new holder has not confirmed
     // its grant. That holder may be dead too, and we should not wait a second time for waiters that
     // did not remove the previous one.
-    expiry_first_seen_at_.reset();
+    expired_entry_first_seen_at_.reset();
   }
 }
 
 void ExpiredEntries::warn_if_holder_expired(const Record& record) const noexcept {
-  const Entry& expired = *record.find(expired_.front().first);
-  const auto i = static_cast<std::size_t>(&expired - record.entries.data());
-  const bool is_reportable_holder =
-      expired.confirmed && !expired.reserved && i < unchanged_since_.size();
-  if (!is_reportable_holder) return;
+  const Entry& first_expired_entry = *record.find(expired_.front().first);
+  const auto i = static_cast<std::size_t>(&first_expired_entry - record.entries.data());
+  const bool should_warn_of_dead_holder =
+      first_expired_entry.confirmed && !first_expired_entry.reserved && i < unchanged_since_.size();
+  if (!should_warn_of_dead_holder) return;
 
   const auto wait_started_at = std::max(unchanged_since_[i], contended_since(lock_));
-  warn_of_dead_holder(lock_, expired, Clock::now() - wait_started_at);
+  warn_of_dead_holder(lock_, first_expired_entry, Clock::now() - wait_started_at);
 }
 
 std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id) {
-  const bool prefers_rewrite = expired_.size() > max_removals_per_append ||
-                               !inactive_waiters_.empty() || record.needs_compaction();
-  const bool should_rewrite =
-      (prefers_rewrite || cas_id_before_last_removal_ == cas_id) && !was_last_removal_rewrite_;
+  const bool is_rewrite_preferable = expired_.size() > max_removals_per_append ||
+                                     !inactive_waiters_.empty() || record.needs_compaction();
+  const bool should_rewrite = (is_rewrite_preferable || cas_id_before_last_removal_ == cas_id) &&
+                              !was_last_removal_rewrite_;
   was_last_removal_rewrite_ = should_rewrite;
   if (!should_rewrite) {
     cas_id_before_last_removal_ = cas_id;
@@ -195,13 +197,13 @@ std::string ExpiredEntries::removal_log_ops() const {
 /// `cas`, the `cas` fails. If it confirms afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
   const std::int64_t end = server.clock().lease_end_time(confirmation_grace);
-  bool is_shortened = false;
+  bool has_shortened_entry = false;
   for (Entry& holder : std::span(record.entries).first(record.holders())) {
     if (holder.confirmed || end == 0 || holder.end <= end) continue;
     holder.end = end;
-    is_shortened = true;
+    has_shortened_entry = true;
   }
-  if (is_shortened)
+  if (has_shortened_entry)
     (void)server.compare_and_swap(key, &record, lifetime_that_keeps_expiry(record), cas);
 }
 

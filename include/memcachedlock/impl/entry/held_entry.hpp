@@ -112,7 +112,8 @@ struct HeldEntry {
   const std::string acquisition_id;
   const HomeServer home;
   const Clock::time_point since = Clock::now();
-  const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
+  const Clock::time_point
+      acquire_sent_at;  ///< when the acquiring request was sent, if there was one
   /// Cleared when the entry is handed to another thread or scheduled for removal.
   std::atomic<bool> is_needed{true};
   /// Whether the lock should be restored after a restart or flush of the server. A reentrant
@@ -145,7 +146,7 @@ struct HeldEntry {
  private:
   /// Whether the lock was acquired so recently (under 5 ms ago) that a waiter's datagram might not
   /// have reached us yet.
-  [[nodiscard]] bool is_short_hold() const;
+  [[nodiscard]] bool was_just_acquired() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
 

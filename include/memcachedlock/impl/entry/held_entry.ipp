@@ -48,36 +48,36 @@ void release_together_locked(std::span<HeldEntry* const> entries,
   std::vector<Server::Write> reads;
   reads.reserve(entries.size());
   for (const HeldEntry* entry : entries) reads.push_back({.key = &entry->lock->key});
-  const std::vector<Snapshot> snapshots_before = server.write_and_read_all(reads);
+  const std::vector<Snapshot> snapshots_before_removal = server.write_and_read_all(reads);
 
   std::vector<Server::Write> removals;
-  std::vector<std::size_t> removed_indexes;  // the index in `entries` of each removal
+  std::vector<std::size_t> entry_index_of_removal;  // the index in `entries` of each removal
   for (std::size_t i = 0; i < entries.size(); ++i) {
     HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
     if (entry.is_reclaiming.load() ||
-        !entry.cache_generation.has_same_metadata_id(snapshots_before[i]))
+        !entry.cache_generation.has_same_metadata_id(snapshots_before_removal[i]))
       continue;
-    if (!update_cached_record(entry, snapshots_before[i])) {
+    if (!update_cached_record(entry, snapshots_before_removal[i])) {
       outcomes[i] = Release::lost;
     } else if (entry.is_alone()) {
       removals.push_back(
           {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
-      removed_indexes.push_back(i);
+      entry_index_of_removal.push_back(i);
     }
   }
   if (removals.empty()) return;
 
   // If an entry survives its deletion, a waiter has joined the record in the meantime, and the
   // caller must release that entry individually.
-  const std::vector<Snapshot> snapshots_after = server.write_and_read_all(removals);
-  for (std::size_t i = 0; i < removed_indexes.size(); ++i) {
-    HeldEntry& entry = *entries[removed_indexes[i]];
+  const std::vector<Snapshot> snapshots_after_removal = server.write_and_read_all(removals);
+  for (std::size_t i = 0; i < entry_index_of_removal.size(); ++i) {
+    HeldEntry& entry = *entries[entry_index_of_removal[i]];
     entry.mutex.assert_held();
-    if (update_cached_record(entry, snapshots_after[i]) ||
-        !entry.cache_generation.has_same_metadata_id(snapshots_after[i]))
+    if (update_cached_record(entry, snapshots_after_removal[i]) ||
+        !entry.cache_generation.has_same_metadata_id(snapshots_after_removal[i]))
       continue;
-    outcomes[removed_indexes[i]] = Release::released;
+    outcomes[entry_index_of_removal[i]] = Release::released;
   }
 }
 
@@ -92,7 +92,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       lock(std::move(granted.lock)),
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
-      began(granted.confirmed ? granted.started : since),
+      acquire_sent_at(granted.confirmed ? granted.started : since),
       // Restoring a lock after a server restart is safe only if other clients cannot acquire it in
       // the meantime, which the restart guard ensures. A majority lock as a whole is always
       // guarded, so its lock on each server may be restored even if that lock has the guard turned
@@ -175,7 +175,7 @@ bool HeldEntry::is_alone() const {
   return record.entries.size() == 1 && record.includes(acquisition_id);
 }
 
-bool HeldEntry::is_short_hold() const {
+bool HeldEntry::was_just_acquired() const {
   return Clock::now() - since < std::chrono::milliseconds(5);
 }
 
@@ -189,7 +189,7 @@ bool HeldEntry::has_waiter() {
 /// assume so if the lock was held only briefly. Otherwise we must be able to receive datagrams, and
 /// the lock must be exclusive, because other holders of a shared lock send none.
 bool HeldEntry::can_detect_waiters() const {
-  if (is_short_hold()) return true;
+  if (was_just_acquired()) return true;
   if (lock->capacity != exclusive) return false;
   const Entry* const our_entry = record.find(acquisition_id);
   return our_entry != nullptr && our_entry->notify_address != "-" &&
@@ -214,10 +214,10 @@ void HeldEntry::remove_async() noexcept {
 
 void HeldEntry::note_hold() const {
   // To waiters, the lock also appears held while the acquire and release requests are in flight.
-  // The time since `began` already includes the acquire. The release is assumed to take as long as
-  // the acquire did, so that duration is added once more.
-  const auto hold = (Clock::now() - began) + (since - began);
-  lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
+  // The time since `acquire_sent_at` already includes the acquire. The release is assumed to take
+  // as long as the acquire did, so that duration is added once more.
+  const auto hold_time = (Clock::now() - acquire_sent_at) + (since - acquire_sent_at);
+  lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold_time));
 }
 
 void release_together(std::span<HeldEntry* const> entries,

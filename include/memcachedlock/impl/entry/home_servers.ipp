@@ -33,11 +33,11 @@ bool HomeServers::is_server_pair_outdated(const VersionedMetadata& server_metada
   // then no longer qualifies as the second server, because fencing tokens must come from the key's
   // newest server.
   if (placement.includes_this_server && placement.server_in_next_list != nullptr) return true;
-  const auto is_required_but_not_held = [&](const Server* server) {
+  const auto is_unlocked_home_server = [&](const Server* server) {
     return server != nullptr && !first_server_->is(*server);
   };
-  return is_required_but_not_held(placement.server_in_current_list) ||
-         is_required_but_not_held(placement.server_in_next_list);
+  return is_unlocked_home_server(placement.server_in_current_list) ||
+         is_unlocked_home_server(placement.server_in_next_list);
 }
 
 std::uint64_t HomeServers::fencing_epoch(const Admission& admission) const {

@@ -19,7 +19,7 @@ void raise_unreadable_item(const Key& key, const Server& server, std::string_vie
             key.item(), server.name()),
         key.text(), server.name());
   }
-  if (Record::is_of_this_version(value)) {
+  if (Record::has_current_format_tag(value)) {
     throw UnreadableItem(
         fmt::format("the lock \"{}\" on {} is unreadable: too many clients have written to it, or "
                     "other software has; it is usable again once its item expires or is deleted",

@@ -40,11 +40,11 @@ class QueueWait {
   }
   /// Call this before refreshing the queue entry. Returns how long the refreshed entry should stay
   /// valid.
-  [[nodiscard]] std::chrono::milliseconds raise_lifetime_for_refresh();
+  [[nodiscard]] std::chrono::milliseconds extend_entry_lifetime();
 
   /// Records a poll in which `record` showed our entry still waiting.
-  void record_poll(const Record& record, const Entry& our_entry, const Response& response,
-                   const EntryWriter::LastWrite& last_write);
+  void note_poll(const Record& record, const Entry& our_entry, const Response& response,
+                 const EntryWriter::LastWrite& last_write);
   [[nodiscard]] bool has_polled() const noexcept {
     return last_poll_sent_at_ != Clock::time_point{};
   }
@@ -58,7 +58,7 @@ class QueueWait {
   [[nodiscard]] bool mark_grant_seen() noexcept { return !std::exchange(has_seen_grant_, true); }
   /// The short lease that a notified waiter has without sending a request. It counts from the
   /// waiter's last poll, because the lock was granted after that poll.
-  struct UnacknowledgedLease {
+  struct UnconfirmedLease {
     Clock::time_point started{};
     std::chrono::milliseconds length{0};
     Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
@@ -67,7 +67,7 @@ class QueueWait {
   /// `grant`, without sending a request. Returns nothing if the waiter must first confirm the
   /// grant in memcached, for example because less than half of that lease remains or the server
   /// metadata may have changed.
-  [[nodiscard]] std::optional<UnacknowledgedLease> lease_from_notification(
+  [[nodiscard]] std::optional<UnconfirmedLease> lease_from_notification(
       const GrantNotice& grant, const Entry& our_entry,
       std::chrono::milliseconds requested_lease) const;
   /// Returns the server metadata as it was first read during this wait.
@@ -87,7 +87,7 @@ class QueueWait {
   bool has_notify_address_ = false;
   // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our
   // last poll, which is the longest that we may use the lock without confirming the grant.
-  bool item_outlives_grace_period_ = false;
+  bool item_outlives_confirm_grace_ = false;
   bool has_seen_grant_ = false;
   std::chrono::milliseconds entry_lifetime_{0};
 };

@@ -26,21 +26,21 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   last_poll_sent_at_ = entry_valid_until_ = {};
   metadata_.reset();
   incarnation_ = 0;
-  has_notify_address_ = item_outlives_grace_period_ = has_seen_grant_ = false;
+  has_notify_address_ = item_outlives_confirm_grace_ = has_seen_grant_ = false;
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
   return entry_lifetime_;
 }
 
-milliseconds QueueWait::raise_lifetime_for_refresh() {
+milliseconds QueueWait::extend_entry_lifetime() {
   entry_lifetime_ = std::max(lock_->options.timeout, min_refreshed_entry_lifetime);
   return entry_lifetime_;
 }
 
-void QueueWait::record_poll(const Record& record, const Entry& our_entry, const Response& response,
-                            const EntryWriter::LastWrite& last_write) {
+void QueueWait::note_poll(const Record& record, const Entry& our_entry, const Response& response,
+                          const EntryWriter::LastWrite& last_write) {
   last_poll_sent_at_ = response.sent_at;
-  item_outlives_grace_period_ =
+  item_outlives_confirm_grace_ =
       record.expiry != 0 &&
       record.expiry >= lock_.server().clock().lease_end_time(confirmation_grace);
   has_notify_address_ = our_entry.notify_address != "-";
@@ -62,7 +62,7 @@ std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::UnacknowledgedLease> QueueWait::lease_from_notification(
+std::optional<QueueWait::UnconfirmedLease> QueueWait::lease_from_notification(
     const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
   const milliseconds max_unconfirmed_lease = std::min(confirmation_grace, requested_lease);
   // An entry that we took over from another thread still stores that thread's lease duration. If it
@@ -74,10 +74,10 @@ std::optional<QueueWait::UnacknowledgedLease> QueueWait::lease_from_notification
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
-  if (end - Clock::now() < max_unconfirmed_lease / 2 || !item_outlives_grace_period_ ||
+  if (end - Clock::now() < max_unconfirmed_lease / 2 || !item_outlives_confirm_grace_ ||
       !is_same_metadata)
     return std::nullopt;
-  UnacknowledgedLease lease{
+  UnconfirmedLease lease{
       last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
   // Decide on which connections the notification's CAS id may be used, which are those opened
   // before `sent_at`. CAS ids repeat after a restart, but a connection that has been open since

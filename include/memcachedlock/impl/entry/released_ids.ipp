@@ -22,7 +22,7 @@ struct ReleasedId {
 /// fast to scan.
 struct ReleasedIdRing {
   static constexpr std::size_t size = 2'048;
-  std::size_t total_added MCL_GUARDED_BY(atfork_mutex) = 0;
+  std::size_t ids_added_count MCL_GUARDED_BY(atfork_mutex) = 0;
   std::array<std::size_t, size> hashes MCL_GUARDED_BY(atfork_mutex);
   std::array<ReleasedId, size> ids MCL_GUARDED_BY(atfork_mutex);
 };
@@ -36,7 +36,7 @@ void note_released(std::string_view acquisition_id) noexcept {
   ReleasedIdRing* const ring = released_ids.find();
   if (ring == nullptr) return;
   const MutexLock lock(atfork_mutex);
-  const std::size_t slot = ring->total_added++ % ReleasedIdRing::size;
+  const std::size_t slot = ring->ids_added_count++ % ReleasedIdRing::size;
   ring->hashes[slot] = std::hash<std::string_view>{}(acquisition_id);
   ReleasedId& released = ring->ids[slot];
   released.size = acquisition_id.copy(released.text.data(), released.text.size());
@@ -47,7 +47,7 @@ bool was_released(std::string_view acquisition_id) noexcept {
   if (ring == nullptr) return false;
   const std::size_t hash = std::hash<std::string_view>{}(acquisition_id);
   const MutexLock lock(atfork_mutex);
-  for (std::size_t slot = 0; slot < std::min(ring->total_added, ReleasedIdRing::size); ++slot) {
+  for (std::size_t slot = 0; slot < std::min(ring->ids_added_count, ReleasedIdRing::size); ++slot) {
     if (ring->hashes[slot] != hash) continue;
     const ReleasedId& released = ring->ids[slot];
     if (acquisition_id == std::string_view(released.text.data(), released.size)) return true;

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 constexpr int max_tries = 64;
 /// The maximum number of attempts for an acquire or a release. It is higher than `max_tries`
 /// because a client can lose many races in a row on a hot key.
-constexpr int max_contended_attempts = 1'000;
+constexpr int max_acquire_or_release_tries = 1'000;
 
 /// Which request a removal tries first.
 enum class RemoveBy {
@@ -47,6 +47,6 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
 
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.
-void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas);
+void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas);
 
 }  // namespace memcachedlock::detail

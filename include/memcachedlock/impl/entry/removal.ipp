@@ -34,7 +34,7 @@ class EntryRemover {
         cache_generation_(cache_generation) {}
 
   Release run(RemoveBy method) {
-    for (int tries = 0; tries < max_contended_attempts;
+    for (int tries = 0; tries < max_acquire_or_release_tries;
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
       if (method == RemoveBy::deletion_first && is_alone()) {
@@ -69,43 +69,45 @@ class EntryRemover {
     // The item may belong to another application by now, so read it before appending anything.
     const Snapshot snapshot =
         may_have_removed_entry_ ? server_.read(key_) : server_.read_lock(key_);
-    auto found = parse_record(snapshot.lock);
-    if (!found || !found->includes(acquisition_id_)) return outcome_if_gone(snapshot);
-    record_ = *std::move(found);
+    auto current_record = parse_record(snapshot.lock);
+    if (!current_record || !current_record->includes(acquisition_id_))
+      return outcome_for_missing_entry(snapshot);
+    record_ = *std::move(current_record);
     cas_ = snapshot.lock->cas;
     return std::nullopt;
   }
 
   std::optional<Release> remove_by_append() {
     const Snapshot snapshot = append_to_record(server_, key_, release_log_ops());
-    auto found = parse_record(snapshot.lock, acquisition_id_);
+    auto current_record = parse_record(snapshot.lock, acquisition_id_);
 
     // If there is no item, other clients may have acquired the lock after our append and deleted
     // the item when they released it. If the item belongs to another application, the lock was
     // already lost.
-    if (!found) {
+    if (!current_record) {
       if (!snapshot.lock) may_have_removed_entry_ = true;
-      return outcome_if_gone(snapshot);
+      return outcome_for_missing_entry(snapshot);
     }
 
     cas_ = snapshot.lock->cas;
-    if (found->includes(acquisition_id_)) {
-      record_ = *std::move(found);
+    if (current_record->includes(acquisition_id_)) {
+      record_ = *std::move(current_record);
       return std::nullopt;
     }
 
     // The next waiter may hold the lock now, so notify it.
-    KeyStats::of(key_).note_record_size(*found);
-    server_.notifier().notify_holders(*found, snapshot);
-    clean_up_record(server_, key_, *found, cas_);
+    KeyStats::of(key_).note_record_size(*current_record);
+    server_.notifier().notify_holders(*current_record, snapshot);
+    clean_up_record(server_, key_, *current_record, cas_);
 
     // Decide whether we still held the lock. We did if the log shows that our removal operation
     // found our entry. We cannot tell if the operation is missing from the log (after a compaction
     // or a flush), or if it was resent, because its first copy may have removed the entry.
-    const bool log_contains_our_removal = found->was_present_at_release.has_value();
-    if (log_contains_our_removal && *found->was_present_at_release) return Release::released;
+    const bool log_contains_our_removal = current_record->was_present_at_release.has_value();
+    if (log_contains_our_removal && *current_record->was_present_at_release)
+      return Release::released;
     if (snapshot.was_resent || !log_contains_our_removal) may_have_removed_entry_ = true;
-    return outcome_if_gone(snapshot);
+    return outcome_for_missing_entry(snapshot);
   }
 
   /// Returns the log operations that remove the entry. A holder also publishes the lock's typical
@@ -127,16 +129,16 @@ class EntryRemover {
                                  cas_) != CasResult::done)
       return std::nullopt;
 
-    const Snapshot snapshot_after = server_.read(key_);
-    if (const auto remaining = parse_record(snapshot_after.lock))
-      server_.notifier().notify_holders(*remaining, snapshot_after);
+    const Snapshot snapshot_after_rewrite = server_.read(key_);
+    if (const auto remaining_record = parse_record(snapshot_after_rewrite.lock))
+      server_.notifier().notify_holders(*remaining_record, snapshot_after_rewrite);
     return Release::released;
   }
 
   /// Returns the outcome for an entry that is no longer in the record. No waiter removes a holder
   /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
   /// has most likely removed the entry. An eviction is indistinguishable from that.
-  [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
+  [[nodiscard]] Release outcome_for_missing_entry(const Snapshot& snapshot) const {
     return may_have_removed_entry_ && cache_generation_.seems_current_in(snapshot)
                ? Release::released
                : Release::lost;
@@ -154,14 +156,14 @@ class EntryRemover {
 
 }  // namespace
 
-void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas) {
-  const bool is_empty = found.entries.empty();
-  if (!is_empty && !found.needs_compaction()) return;
-  Record compacted = found;
+void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas) {
+  const bool is_empty = record.entries.empty();
+  if (!is_empty && !record.needs_compaction()) return;
+  Record compacted_record = record;
   const Server::Write write{.key = &key,
                             .command = is_empty ? Server::Command::remove : Server::Command::cas,
-                            .record = is_empty ? nullptr : &compacted,
-                            .lifetime = lifetime_that_keeps_expiry(compacted),
+                            .record = is_empty ? nullptr : &compacted_record,
+                            .lifetime = lifetime_that_keeps_expiry(compacted_record),
                             .cas = cas};
   // compare_and_swap() is cheaper, but needs exclusive use of a connection. While all connections
   // are in use, send a request that can be batched with those of other threads instead.
@@ -180,10 +182,10 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
   std::string log_op;
   append_removal_op(log_op, acquisition_id, count);
   const Snapshot snapshot = append_to_record(server, key, std::move(log_op));
-  const auto found = parse_record(snapshot.lock);
-  if (!found || found->includes(acquisition_id)) return false;
-  server.notifier().notify_holders(*found, snapshot);
-  clean_up_record(server, key, *found, snapshot.lock->cas);
+  const auto record = parse_record(snapshot.lock);
+  if (!record || record->includes(acquisition_id)) return false;
+  server.notifier().notify_holders(*record, snapshot);
+  clean_up_record(server, key, *record, snapshot.lock->cas);
   return true;
 }
 

@@ -18,13 +18,13 @@ constexpr std::string_view earlier_marker_name = "^earlier";
 constexpr std::string_view unconfirmed_marker_name = "^doubt";
 
 /// Returns the text that a client appends to the `^granted` item to record that the server has
-/// granted a lock since its last restart or flush. `id` is the current ServerMetadata::id.
-[[nodiscard]] std::string granted_marker_text(std::uint64_t id);
+/// granted a lock since its last restart or flush. `metadata_id` is the current ServerMetadata::id.
+[[nodiscard]] std::string granted_marker_text(std::uint64_t metadata_id);
 /// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
-/// the server's metadata had this `id`. The item's existence alone does not prove that, because a
-/// write from before a flush may have arrived after it. Earlier library versions store `1` instead
-/// of an id, which matches any id.
-[[nodiscard]] bool granted_marker_matches(std::string_view value, std::uint64_t id);
+/// the server's metadata had this `metadata_id`. The item's existence alone does not prove that,
+/// because a write from before a flush may have arrived after it. Earlier library versions store
+/// `1` instead of an id, which matches any id.
+[[nodiscard]] bool granted_marker_matches(std::string_view value, std::uint64_t metadata_id);
 
 /// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. In
 /// `^earlier`, these are the id of the server's metadata and a lease duration in milliseconds. In

@@ -14,10 +14,13 @@ constexpr std::string_view wait_edge_format_tag = "mcl-wait1";
 
 }  // namespace
 
-std::string granted_marker_text(std::uint64_t id) { return fmt::format(" {:016x}", id); }
+std::string granted_marker_text(std::uint64_t metadata_id) {
+  return fmt::format(" {:016x}", metadata_id);
+}
 
-bool granted_marker_matches(std::string_view value, std::uint64_t id) {
-  return !value.starts_with(' ') || value.find(granted_marker_text(id)) != std::string_view::npos;
+bool granted_marker_matches(std::string_view value, std::uint64_t metadata_id) {
+  return !value.starts_with(' ') ||
+         value.find(granted_marker_text(metadata_id)) != std::string_view::npos;
 }
 
 std::string MarkerValue::encode() const {

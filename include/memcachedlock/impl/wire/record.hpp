@@ -175,7 +175,7 @@ using Entry = BasicEntry<std::string>;
 /// conflict, and all clients that read a log agree on its holders. `cas` rewrites the whole record,
 /// either for log compaction or to make a change that no op can express.
 struct Record {
-  static constexpr std::size_t min_obsolete_ops_allowed = 40;
+  static constexpr std::size_t min_compaction_threshold = 40;
 
   /// EXPIRY: when the item expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t expiry = 0;
@@ -199,7 +199,7 @@ struct Record {
   [[nodiscard]] static std::optional<Record> parse(std::string_view text,
                                                    std::string_view removed_id = {});
   /// Returns whether the text starts with this version's header. parse() may still reject it.
-  [[nodiscard]] static bool is_of_this_version(std::string_view text);
+  [[nodiscard]] static bool has_current_format_tag(std::string_view text);
   /// Whether the text begins like a record of another version of this library.
   [[nodiscard]] static bool is_of_another_version(std::string_view text);
 
@@ -234,7 +234,7 @@ struct Record {
   /// one per fencing token are needed.
   [[nodiscard]] std::size_t obsolete_ops() const;
   [[nodiscard]] std::size_t obsolete_ops_allowed() const {
-    return std::max(min_obsolete_ops_allowed, entries.size() / 2);
+    return std::max(min_compaction_threshold, entries.size() / 2);
   }
   /// Returns whether the next client that is able to write should compact the log.
   [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }

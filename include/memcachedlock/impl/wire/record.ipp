@@ -20,9 +20,9 @@ constexpr std::size_t max_parsed_entries = 2'000;
 // entries, because each operation searches the entries. A limit on the operations alone would
 // reject a very long log with few entries, which must be parsed so that it can be compacted.
 constexpr std::size_t max_parse_comparisons = max_parsed_entries * max_parsed_entries;
-constexpr std::size_t typical_entry_size = 160;
+constexpr std::size_t typical_encoded_entry_bytes = 160;
 constexpr std::uint64_t max_unix_ms = 1ULL << 50U;  // beyond the year 30000
-constexpr std::uint64_t max_number = std::numeric_limits<std::uint64_t>::max();
+constexpr std::uint64_t max_uint64 = std::numeric_limits<std::uint64_t>::max();
 
 void append_number(std::string& text, std::uint64_t number) {
   std::array<char, 20> digits{};
@@ -115,7 +115,7 @@ bool parse_entry(std::string_view text, EntryView& entry) {
   if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
       !take_number(text, static_cast<std::uint64_t>(max_lease.count()), lease) ||
       !take_expiry_field(text, end, entry.has_bounded_flag) ||
-      !take_number(text, max_number, entry.count) || !take_number(text, max_unix_ms, since)) {
+      !take_number(text, max_uint64, entry.count) || !take_number(text, max_unix_ms, since)) {
     return false;
   }
   entry.lease = std::chrono::milliseconds(lease);
@@ -133,7 +133,7 @@ bool parse_hold_statistics(std::string_view text, HoldStatistics& hold) {
   std::uint64_t deviation = 0;
   std::uint64_t releases = 0;
   if (!take_number(text, longest, typical) || !take_number(text, longest, deviation) ||
-      !take_number(text, max_number, releases) || typical == 0 || !text.empty()) {
+      !take_number(text, max_uint64, releases) || typical == 0 || !text.empty()) {
     return false;
   }
   hold = {std::chrono::microseconds(typical), std::chrono::microseconds(deviation), releases};
@@ -145,8 +145,8 @@ bool parse_hold_statistics(std::string_view text, HoldStatistics& hold) {
 template <class Text>
 bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text>& other) {
   if (one.capacity != other.capacity || one.who.front() == '-') return false;
-  const std::size_t owner = one.who.find('@') + 1;
-  return other.who.compare(0, owner, one.who, 0, owner) == 0;
+  const std::size_t owner_prefix_length = one.who.find('@') + 1;
+  return other.who.compare(0, owner_prefix_length, one.who, 0, owner_prefix_length) == 0;
 }
 
 /// Returns the index at which to insert a new entry: after the other entries with the same named
@@ -239,7 +239,7 @@ class LogReplayer {
   bool leave(std::string_view text);
   bool remove(std::string_view text);
   bool reserve(std::string_view text);
-  bool set_fence(std::string_view text);
+  bool set_fencing_token(std::string_view text);
 
   EntryView* find(std::string_view id) {
     const std::size_t index = index_of(entries, id);
@@ -273,7 +273,7 @@ bool LogReplayer::apply(std::string_view log_op) {
     case LogOp::reserve:
       return reserve(log_op);
     case LogOp::fence:
-      return set_fence(log_op);
+      return set_fencing_token(log_op);
     case LogOp::hold_statistics:
       return parse_hold_statistics(log_op, hold);
   }
@@ -363,7 +363,7 @@ bool LogReplayer::leave(std::string_view text) {
 bool LogReplayer::remove(std::string_view text) {
   const EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
-  if (!take_number(text, max_number, count) || !text.empty()) return false;
+  if (!take_number(text, max_uint64, count) || !text.empty()) return false;
   if (entry != nullptr && entry->count == count) erase(*entry);
   return true;
 }
@@ -376,7 +376,7 @@ bool LogReplayer::reserve(std::string_view text) {
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
-  if (!take_number(text, max_number, count) || !take_expiry_field(text, end, has_bounded_flag) ||
+  if (!take_number(text, max_uint64, count) || !take_expiry_field(text, end, has_bounded_flag) ||
       !text.empty())
     return false;
   if (entry == nullptr || entry->count != count || !holds(*entry)) return true;
@@ -391,11 +391,11 @@ bool LogReplayer::reserve(std::string_view text) {
 
 /// Stores a fencing token in an entry that has none. Later tokens are ignored, so that all
 /// processes that share a named owner agree on the first one.
-bool LogReplayer::set_fence(std::string_view text) {
+bool LogReplayer::set_fencing_token(std::string_view text) {
   EntryView* const entry = find(next_field(text));
   FencingToken fence{};
   const bool has_epoch_and_sequence =
-      take_number(text, max_number, fence.epoch) && take_number(text, max_number, fence.sequence);
+      take_number(text, max_uint64, fence.epoch) && take_number(text, max_uint64, fence.sequence);
   if (!has_epoch_and_sequence || !text.empty() || fence.epoch == 0) return false;
   if (entry == nullptr || entry->fence) return true;
 
@@ -413,11 +413,12 @@ std::optional<Record> parse_with_leave_callback(std::string_view text, const OnL
   if (!expiry || *expiry > max_unix_seconds) return {};
 
   LogReplayer replayer;
-  replayer.entries.reserve(std::min(text.size() / typical_entry_size + 1, max_parsed_entries));
-  std::size_t comparisons = 0;
+  replayer.entries.reserve(
+      std::min(text.size() / typical_encoded_entry_bytes + 1, max_parsed_entries));
+  std::size_t comparison_count = 0;
   while (!text.empty()) {
-    comparisons += replayer.entries.size();
-    if (comparisons > max_parse_comparisons) return {};
+    comparison_count += replayer.entries.size();
+    if (comparison_count > max_parse_comparisons) return {};
     const std::string_view log_op = next_word(text);
     if (log_op.starts_with(static_cast<char>(LogOp::leave))) on_leave(replayer, log_op.substr(1));
     if (!replayer.apply(log_op)) return {};
@@ -446,7 +447,7 @@ std::string Record::encode() const {
 
 void Record::encode_into(std::string& text) const {
   text.clear();
-  text.reserve(typical_entry_size * std::max<std::size_t>(entries.size(), 1));
+  text.reserve(typical_encoded_entry_bytes * std::max<std::size_t>(entries.size(), 1));
   text += record_format_tag;
   append_separator_and_number(text, ' ', static_cast<std::uint64_t>(expiry));
   for (const Entry& entry : entries) append_compacted_entry(text, entry);
@@ -472,13 +473,13 @@ ParsedLog::ParsedLog(std::string_view text)
 
 std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
   std::optional<Record> result = record;
-  if (const auto found = was_present_at_release.find(removed_id);
-      result && found != was_present_at_release.end())
-    result->was_present_at_release = found->second;
+  if (const auto it = was_present_at_release.find(removed_id);
+      result && it != was_present_at_release.end())
+    result->was_present_at_release = it->second;
   return result;
 }
 
-bool Record::is_of_this_version(std::string_view text) {
+bool Record::has_current_format_tag(std::string_view text) {
   return next_word(text) == record_format_tag;
 }
 
@@ -528,9 +529,9 @@ bool Record::holds(std::string_view acquisition_id) const {
 
 std::optional<std::size_t> Record::queue_position(std::string_view acquisition_id) const {
   const std::size_t index = index_of(entries, acquisition_id);
-  const std::size_t first = holders();
-  if (index < first || index == entries.size()) return {};
-  return index - first;
+  const std::size_t holder_count = holders();
+  if (index < holder_count || index == entries.size()) return {};
+  return index - holder_count;
 }
 
 std::size_t Record::obsolete_ops() const {
@@ -540,8 +541,8 @@ std::size_t Record::obsolete_ops() const {
 }
 
 void Record::remove(std::string_view acquisition_id) {
-  if (const Entry* const found = find(acquisition_id)) {
-    entries.erase(entries.begin() + (found - entries.data()));
+  if (const Entry* const entry = find(acquisition_id)) {
+    entries.erase(entries.begin() + (entry - entries.data()));
   }
 }
 

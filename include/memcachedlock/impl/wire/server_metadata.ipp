@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::string_view metadata_format_tag = "mcl-server1";
 constexpr std::string_view legacy_epoch_format_tag = "mcl-epoch1";
-constexpr char own_server_prefix = '*';
+constexpr char self_server_prefix = '*';
 constexpr char unconfirmed_prefix = '?';
 constexpr char next_list_separator = '>';
 constexpr char min_epoch_separator = '@';
@@ -24,8 +24,8 @@ bool may_appear_unescaped(char c) {
   return c > ' ' && c <= '~' && std::string_view("*?>@%,").find(c) == std::string_view::npos;
 }
 
-void append_escaped(std::string& text, std::string_view entry) {
-  for (const char c : entry) {
+void append_escaped(std::string& text, std::string_view server_name) {
+  for (const char c : server_name) {
     if (may_appear_unescaped(c)) {
       text += c;
     } else {
@@ -34,12 +34,12 @@ void append_escaped(std::string& text, std::string_view entry) {
   }
 }
 
-std::optional<std::string> unescaped(std::string_view text) {
-  std::string entry;
+std::optional<std::string> unescape_server_name(std::string_view text) {
+  std::string server_name;
   while (!text.empty()) {
     if (text.front() != '%') {
       if (!may_appear_unescaped(text.front())) return std::nullopt;
-      entry += text.front();
+      server_name += text.front();
       text.remove_prefix(1);
       continue;
     }
@@ -47,19 +47,19 @@ std::optional<std::string> unescaped(std::string_view text) {
     if (text.size() < 3 || !byte_value) return std::nullopt;
     const char c = static_cast<char>(*byte_value);
     if (c == ',' || may_appear_unescaped(c)) return std::nullopt;
-    entry += c;
+    server_name += c;
     text.remove_prefix(3);
   }
-  return entry;
+  return server_name;
 }
 
 void append_list(std::string& text, const StoredServerList& list) {
   std::string_view rest = list.text;
   for (;;) {
     const auto comma = rest.find(',');
-    const std::string_view entry = rest.substr(0, comma);
-    if (entry == list.self) text += own_server_prefix;
-    append_escaped(text, entry);
+    const std::string_view server_name = rest.substr(0, comma);
+    if (server_name == list.self) text += self_server_prefix;
+    append_escaped(text, server_name);
     if (comma == std::string_view::npos) return;
     text += ',';
     rest.remove_prefix(comma + 1);
@@ -73,14 +73,16 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
   for (;;) {
     const auto comma = text.find(',');
     std::string_view escaped_name = text.substr(0, comma);
-    const bool is_self = escaped_name.starts_with(own_server_prefix);
+    const bool is_self = escaped_name.starts_with(self_server_prefix);
     if (is_self) escaped_name.remove_prefix(1);
-    const auto entry = unescaped(escaped_name);
-    if (!entry || entry->empty() || (is_self && !list.self.empty())) return std::nullopt;
-    if (!seen_servers.insert(*entry).second || seen_servers.size() > ServerMetadata::max_servers)
+    const auto server_name = unescape_server_name(escaped_name);
+    if (!server_name || server_name->empty() || (is_self && !list.self.empty()))
       return std::nullopt;
-    if (is_self) list.self = *entry;
-    list.text += *entry;
+    if (!seen_servers.insert(*server_name).second ||
+        seen_servers.size() > ServerMetadata::max_servers)
+      return std::nullopt;
+    if (is_self) list.self = *server_name;
+    list.text += *server_name;
     if (comma == std::string_view::npos) break;
     list.text += ',';
     text.remove_prefix(comma + 1);
@@ -144,14 +146,14 @@ std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
   if (!text.empty()) return {};
   metadata.confirmed = !lists.starts_with(unconfirmed_prefix);
   if (!metadata.confirmed) lists.remove_prefix(1);
-  const auto new_list_separator_index = lists.find(next_list_separator);
-  auto list = parse_list(lists.substr(0, new_list_separator_index));
+  const auto next_list_separator_index = lists.find(next_list_separator);
+  auto list = parse_list(lists.substr(0, next_list_separator_index));
   if (!list) return {};
   metadata.list = *std::move(list);
 
-  const bool is_list_changing = new_list_separator_index != std::string_view::npos;
+  const bool is_list_changing = next_list_separator_index != std::string_view::npos;
   if (is_list_changing &&
-      !parse_server_list_change(lists.substr(new_list_separator_index + 1), metadata))
+      !parse_server_list_change(lists.substr(next_list_separator_index + 1), metadata))
     return {};
   return metadata;
 }
