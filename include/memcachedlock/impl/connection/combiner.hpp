@@ -1,6 +1,7 @@
 // Batches the requests of several threads while all connections are in use (flat combining).
 //
-// A job is one thread's part of a request, and a lane is a permit to send one request.
+// A job is one thread's part of a request. A sender is a thread that is currently sending a
+// request.
 //
 // A combined request carries the writes of all its callers and a single `gets`. Each caller
 // receives its own part of the response. If the request fails, each caller gets an error that names
@@ -25,11 +26,11 @@ namespace memcachedlock::detail {
 /// Whether a job should be sent as soon as possible, or in as few batches as possible.
 enum class OptimizeFor { latency, throughput };
 
-/// A lane is the right to send, so at most `max_senders` threads send concurrently. Further threads
-/// queue in FIFO order. When the first of them gets a lane, it sends its own job together with the
-/// queued jobs, up to a total Job::size() of `max_batch_size`. Jobs that optimize for throughput
-/// use only a quarter of the lanes unless a full batch is queued. The combiner has no thread or
-/// timer of its own.
+/// Lets at most `max_senders` threads send concurrently. Further threads queue in FIFO order. When
+/// a sender finishes, the first queued thread becomes a sender. It sends its own job together with
+/// the queued jobs, up to a total Job::size() of `max_batch_size`. To form larger batches, jobs
+/// that optimize for throughput already queue when there are ceil(`max_senders` / 4) senders,
+/// unless a full batch is waiting. The combiner has no thread or timer of its own.
 ///
 /// Thread-safe. A thread must not be canceled while it is in run().
 template <class Job, std::size_t max_batch_size>
@@ -63,8 +64,8 @@ class Combiner {
     Job& job;
     const OptimizeFor optimize_for;
     Semaphore wakeup;
-    // False after a wakeup means that this thread was given a lane (a permit to send) and must send
-    // the job itself.
+    // If this is still false after a wakeup, this thread has become a sender and must send the job
+    // itself.
     bool was_sent_by_other_thread = false;
     std::exception_ptr error;
   };
@@ -77,7 +78,7 @@ class Combiner {
     return !is_busy(queue_.size() >= max_batch_size ? OptimizeFor::latency : waiter.optimize_for);
   }
 
-  /// Takes a lane (a permit to send) and returns true, or joins the queue and returns false.
+  /// Makes the caller a sender and returns true, or adds it to the queue and returns false.
   bool start_sending_or_enqueue(Waiter& self) {
     const MutexLock lock(mutex_);
     if (!may_send_now(self)) {
@@ -126,8 +127,8 @@ class Combiner {
     }
   }
 
-  /// Gives up the caller's lane (its permit to send). Returns the waiter that takes it over, or
-  /// null if there is none.
+  /// Stops counting the caller as a sender. Returns the waiter that becomes a sender in its place,
+  /// or null if there is none.
   Waiter* finish_and_pick_next_sender() {
     const MutexLock lock(mutex_);
     --sender_count_;
@@ -141,8 +142,7 @@ class Combiner {
   const std::size_t max_senders_;
   Mutex mutex_;
   std::list<Waiter*> queue_ MCL_GUARDED_BY(mutex_);
-  // The number of threads that currently have a permit to send. Written only under `mutex_`, but
-  // read without it.
+  // Written only under `mutex_`, but read without it.
   std::atomic<std::size_t> sender_count_{0};
 };
 

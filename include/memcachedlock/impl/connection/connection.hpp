@@ -1,5 +1,6 @@
 // One connection to one memcached, with the commands that a lock needs. Only this class relies on
-// libmemcached's internals. Routing uses its public hash function.
+// libmemcached's internals. The code that maps keys to servers uses only libmemcached's public hash
+// function.
 #pragma once
 
 #include <array>
@@ -62,8 +63,8 @@ class Connection {
   [[nodiscard]] const std::string& peer() const noexcept { return peer_address_; }
   /// Returns libmemcached's TCP socket, or -1 if the socket is not known.
   int descriptor();
-  /// Makes the current request fail instead of waiting again. A response that has already arrived
-  /// is still read. May be called by any thread.
+  /// Makes the current request fail the next time that it would wait for data from the server. A
+  /// response that has already arrived is still read. May be called by any thread.
   void abort_request() noexcept;
 
   Statistics statistics(const char* group);
@@ -124,9 +125,9 @@ class Connection {
   };
   void set_socket_timeout(std::chrono::milliseconds limit);
   void resolve_and_add_server();
-  /// Calls `write`, which sends up to `size` bytes of storage commands without waiting for a
-  /// response. With TLS, also makes sure that the TlsRelay, which encrypts libmemcached's traffic,
-  /// forwards the commands to the server.
+  /// Calls `write`, which sends up to `size` bytes of commands without waiting for a response. With
+  /// TLS, libmemcached writes to a local TlsRelay instead of the server, so this function also
+  /// makes sure that the relay forwards the commands.
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
   /// Sends the writes, and then one `gets` if there are keys.

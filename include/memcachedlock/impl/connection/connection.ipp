@@ -181,8 +181,8 @@ class FetchResult {
  public:
   explicit FetchResult(memcached_st* handle) {
     memcached_result_create(handle, &result_);
-    // If the result's `count` field is 0, libmemcached reports every error as "not found": a
-    // refused connection, ERROR, and SERVER_ERROR out of memory.
+    // Set `count` to a nonzero value, because libmemcached otherwise reports every error as "not
+    // found", including a refused connection and the responses ERROR and SERVER_ERROR.
     result_.count = 1;
   }
   ~FetchResult() { memcached_result_free(&result_); }
@@ -348,8 +348,8 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
 }
 
 /// A restart closes all connections. So if this connection read the CAS id itself, or was already
-/// open when the id was read, a command on it can reach only the memcached process that issued the
-/// id.
+/// open when another connection read it, a command on this connection can reach only the memcached
+/// process that issued the id.
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
   return cas.connection == connection_number_ || open_since_ < cas.sent_at;
 }
@@ -478,8 +478,8 @@ void Connection::begin(std::chrono::milliseconds limit) {
   if (!needs_auth_) return;
 
   const SaslExitGuard guard;
-  // Trigger authentication with a separate `version` command, because a regular request would hide
-  // that the credentials were rejected.
+  // Authenticate now by sending a `version` command. If a regular request triggered the
+  // authentication, its error would not show that the credentials were rejected.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));
   }
@@ -519,9 +519,9 @@ void Connection::mark_open() noexcept {
 
 void Connection::abort_request() noexcept {
   is_aborted_.store(true, std::memory_order_relaxed);
-  // libmemcached has no function that aborts another thread's request, but it rereads this timeout
-  // before each wait and treats 0 as expired. Shutting down the socket is not an option, because
-  // socket_of() may not find it and the other thread may close it at any time.
+  // libmemcached cannot abort another thread's request, but it rereads `poll_timeout` before each
+  // wait and treats 0 as an immediate timeout. Shutting down the socket would not work, because
+  // socket_of() may not find it and the requesting thread may close it at any time.
   std::atomic_ref(handle_->poll_timeout).store(0, std::memory_order_relaxed);
 }
 

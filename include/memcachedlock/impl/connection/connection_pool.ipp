@@ -80,9 +80,9 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
   while (!connection_or_permit && Clock::now() < limit.end()) {
-    // The first waiter polls, because no notification is sent when the pool may open connections
-    // again, either because `no_new_connections_until_` has passed or because another handshake has
-    // finished.
+    // Nothing wakes the waiters when `no_new_connections_until_` passes or another connection
+    // finishes its handshake, although either may allow a new connection. The first waiter
+    // therefore polls for these events.
     constexpr std::chrono::milliseconds recheck_interval{2};
     const bool should_poll = own == waiters_.begin() && connection_count_ < max_connections_;
     self.wakeup.wait_until(mutex_, should_poll ? Clock::now() + recheck_interval : limit.end());

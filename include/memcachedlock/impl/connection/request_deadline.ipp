@@ -13,10 +13,11 @@
 
 namespace memcachedlock::detail {
 
-/// The watchdog task that aborts this process's overdue requests. The whole process may be paused
-/// (for example by CPU throttling) before a request is even sent, and such a pause must not use up
-/// the request's time limit. Each limit is therefore split into two halves, and the second half
-/// starts only when this task runs and finds that the first has expired.
+/// The watchdog task that aborts this process's overdue requests. If the whole process is paused
+/// (for example by CPU throttling), a time limit could expire before the request is even sent. Each
+/// limit is therefore split into two halves, and the second half starts only when this task finds
+/// that the first has expired. The task cannot run during a pause, so the request still has half of
+/// its limit afterward.
 class RequestDeadline::WatchdogTask final : public Scheduler::Task,
                                             public std::enable_shared_from_this<WatchdogTask> {
  public:
@@ -94,8 +95,8 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
   struct Request {
     Connection* connection;
     Clock::time_point deadline;  // when the current half of the request's time limit expires
-    Clock::duration
-        extension_after_deadline;  // the time still to be granted after `deadline`, if any
+    // The second half of the time limit, or zero once that half has started.
+    Clock::duration extension_after_deadline;
     bool is_aborted = false;
   };
   Mutex mutex_;

@@ -45,17 +45,18 @@ struct ClockReading {
   [[nodiscard]] std::uint64_t time_based_epoch() const noexcept;
 };
 
-/// How long a record and its holder's lease must last after a write.
+/// How long a record and its holder's lease must last, counted from the write that stores them.
 struct Lifetime {
   std::string_view holder;             ///< the acquisition id whose lease begins; may be empty
   std::chrono::milliseconds lease{0};  ///< the duration of the holder's lease
   std::chrono::milliseconds item{0};   ///< the minimum lifetime of the memcached item
 };
 
-/// Computes absolute expiry times for one server. A TTL counts from the server's cached clock,
-/// which lags after a suspension, so the item would expire early. An absolute expiry does not
-/// depend on that lag. The estimate uses the highest reading of the last two minutes, because a
-/// stalled clock can only read too low.
+/// Computes absolute expiry times for one server. memcached adds a TTL to its own clock, which lags
+/// after a suspension, so an item with a TTL would expire early when that clock catches up.
+/// Absolute expiry times avoid this. A lagging clock can only report too early a time, so this
+/// class estimates the true server time from the reading that was furthest ahead in the last two
+/// minutes.
 ///
 /// Thread-safe.
 class ServerClock {
@@ -105,9 +106,9 @@ class ServerClock {
   Offset previous_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
   Offset current_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
   Clock::time_point window_start_ MCL_GUARDED_BY(atfork_mutex){};
-  // `server_clock_offset_` is written before `next_reading_at_`, so a thread that sees a new
-  // `next_reading_at_` also sees the new offset. `server_clock_offset_` is never used
-  // uninitialized, because every connection reads the server's clock before it computes an expiry.
+  // A thread that sees a new `next_reading_at_` also sees the new offset, which is written first.
+  // The initial offset of zero is never used, because every connection reads the server's clock
+  // before it computes an expiry.
   std::atomic<Offset> server_clock_offset_{};
   std::atomic<Clock::time_point> next_reading_at_{Clock::time_point::min()};
 };

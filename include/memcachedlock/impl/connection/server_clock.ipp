@@ -15,21 +15,22 @@ using std::chrono::seconds;
 // seconds, 1 s because memcached updates its clock once per second, and 0.1 s for a late timer.
 constexpr nanoseconds max_reading_lag = milliseconds(2'100);
 
-// This host's wall clock can reveal that the server's clock has stalled. We allow for a skew of
-// `max_clock_skew` between the hosts, and ignore our wall clock if it is ahead by
-// `max_wall_clock_lead` or more.
+// If this host's wall clock is ahead of the server's first reading, the server's clock may have
+// stalled. The comparison allows for a skew of `max_clock_skew` between the hosts. A lead of
+// `max_wall_clock_lead` or more is taken to mean that the two clocks are not synchronized, and is
+// ignored.
 constexpr nanoseconds max_clock_skew = milliseconds(500);
 constexpr nanoseconds max_wall_clock_lead = seconds(10);
 
-// How often the server's clock is read. Shortly after a suspension, every reading may be too low,
-// so the estimate uses the highest clock offset from both the current and the previous period of
-// `offset_window_length`.
+// The server's clock is read again shortly after the first reading, and then at regular intervals.
+// All readings just after a suspension of the server may be too low, so the estimate is the highest
+// clock offset in the current and the previous window of `offset_window_length`.
 constexpr seconds delay_after_first_reading{1};
 constexpr seconds reading_interval{20};
 constexpr seconds offset_window_length{60};
 
-// The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
-// because any program can write to the item.
+// The latest expiry time that the text protocol accepts (a signed 32-bit number). An expiry read
+// from a record must be capped at this value, because any program may have written the record.
 constexpr std::int64_t max_absolute_expiry = std::numeric_limits<std::int32_t>::max();
 constexpr std::time_t max_ttl = 2'592'000;  // memcached treats a higher expiry as an absolute time.
 
@@ -43,9 +44,10 @@ std::uint64_t ClockReading::incarnation() const noexcept {
 }
 
 std::uint64_t ClockReading::time_based_epoch() const noexcept {
-  // The fractional part (below 10^9 ns) encodes both the server's process id and how far this
-  // host's clock is ahead of the reported second. A process id has at most 22 bits, which leaves
-  // 238 values (steps) for that time difference.
+  // The server reports whole seconds, which leaves the 10^9 nanosecond values within a second free.
+  // They encode the server's process id and `lag`, the time by which this host's wall clock is
+  // ahead of the reported time. A process id has at most 22 bits, so `lag` is divided into 10^9 /
+  // 2^22 = 238 buckets.
   constexpr std::uint64_t process_id_range = 1ULL << 22U;
   constexpr std::int64_t lag_bucket_count = 238;
   constexpr milliseconds max_encoded_lag(2'000);  // how far the server's reported time can lag

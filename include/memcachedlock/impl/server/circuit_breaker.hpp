@@ -42,11 +42,11 @@ enum class CallerKind {
 ///     any state         no failure or probe for `auto_close_after`      closed
 ///     any state         close(), close_all()                            closed
 ///
-/// The half-open period is a trial period in which only fail-open callers still skip the server. It
-/// is due if the server fails again soon after a recovery (see next_half_open_period()), or if a
-/// failure interrupted the previous half-open period. A probe is good unless a failure opened the
-/// breaker again while it ran. A probe that fails quickly does not reopen the breaker unless
-/// retries are expensive, so it counts as good. Callers lose no time by trying such a server.
+/// A probe is good unless a failure opened the breaker again while the probe ran. Even a probe that
+/// fails quickly is good, unless retries are expensive, because callers lose no time by trying such
+/// a server. The half-open period is a trial period in which only fail-open callers still skip the
+/// server. It is due if the server has failed again soon after a recovery (see
+/// next_half_open_period()), or if a failure interrupted the previous half-open period.
 class CircuitBreaker {
  public:
   enum class State {
@@ -97,9 +97,11 @@ class CircuitBreaker {
     Clock::time_point half_open_until{};  // unset until a probe first shows a recovery
     // When a probe last closed the breaker, which ended the previous outage.
     Clock::time_point previous_outage_ended_at = Clock::time_point::min();
-    // How often close_all() had been called at the last failure. A later call closes the breaker.
+    // The number of close_all() calls before the last failure. The breaker closes as soon as the
+    // shared counter differs from this value.
     unsigned close_all_count_at_last_failure = 0;
   };
+  /// Counts the calls of close_all(). All breakers for one server in this process share it.
   struct CloseAllCounter {
     std::atomic<unsigned> count{0};
   };

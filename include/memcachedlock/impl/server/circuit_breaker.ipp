@@ -47,9 +47,9 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
     return;  // the breaker is already open, and `slow` must not replace a more severe state
   }
 
-  // The server is rejecting requests, so delay the first recovery check (probe) by recording that
-  // one has just run. A probe only reads, so it can succeed while writes are still rejected (for
-  // example, when memory is full). An immediate probe would then close the breaker too early.
+  // If the server is rejecting requests, delay the first probe by pretending that one has just run.
+  // A probe only reads, so it can succeed while writes are still rejected (for example, when memory
+  // is full). An immediate probe would then close the breaker too early.
   if (new_state == State::refusing) outage->last_probe_at = now;
   outage->cause.swap(failure);
   outage->last_failure_at = now;

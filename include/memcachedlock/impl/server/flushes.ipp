@@ -29,10 +29,11 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   if (metadata != nullptr && marker && granted_marker_matches(marker->value, metadata->id))
     tracker.note_grant(metadata->id);
 
-  // The flush count in memcached's statistics also includes flushes that were rejected or are still
-  // pending. To count only executed flushes, use the value of the item `^flushes`. An executed
-  // flush deletes that item, and a client later recreates it with the new count. (Only items that
-  // are read during a flush can survive it, and this one is rarely read.)
+  // memcached's flush count also includes flushes that were rejected or are still pending. To count
+  // only executed flushes, prefer the count that clients store in the item `^flushes`. That count
+  // changes only after a flush has really deleted the item, because clients write it only with
+  // `add`. Unlike the metadata, this item is unlikely to survive a flush, because only items that
+  // are read during the flush can survive and this one is rarely read.
   std::uint64_t flushes = reading.flushes;
   if (metadata != nullptr && RestartTracker::predates_last_flush(*metadata, flushes)) {
     const auto flush_count_item = connection.write_and_read({.key = flush_count_key(prefix)}).lock;
@@ -40,9 +41,9 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
     flushes = next_number(text).value_or(flushes);
   }
 
-  // Earlier library versions record their longest lease only in the legacy epoch item. This version
-  // records it in the server metadata first, so a longer lease in the legacy item must come from an
-  // earlier version.
+  // Find out whether clients of earlier library versions use a longer lease than the server
+  // metadata shows. They record their longest lease only in the legacy epoch item, whereas this
+  // version updates the metadata first. A longer lease in the legacy item must therefore be theirs.
   const bool has_longer_legacy_lease =
       legacy_epoch && (metadata == nullptr || legacy_epoch->max_lease > metadata->max_lease);
   tracker.note_flushes(

@@ -30,9 +30,9 @@ namespace memcachedlock::detail {
 [[nodiscard]] Key granted_marker_key(const std::string& prefix);
 
 /// Tells note_earlier_lease() whether the caller created the server metadata after the restart or
-/// flush. The marker must cover every earlier lease that the creator stored in the metadata, and
-/// only the creator knows those, so only it may create the marker. Other clients may only increase
-/// the lease in an existing marker.
+/// flush. Only that client may create the marker, because the marker must include the leases from
+/// before the restart that went into the new metadata, and no other client knows them. Other
+/// clients may only increase the lease in an existing marker.
 enum class MarkerWriterRole { creator, other_client };
 /// Records that a lease of this length, granted before the server metadata `metadata_id` was
 /// created, may still be running.
@@ -44,9 +44,9 @@ void note_earlier_lease(Server& server, std::string_view key, std::uint64_t meta
                                                                      std::string_view key,
                                                                      std::uint64_t metadata_id);
 
-/// Records that at the server time `time`, the server metadata with the CAS id `cas` was marked as
-/// unconfirmed, so that the server granted no locks. Keeps an earlier time that is already recorded
-/// for that CAS id.
+/// Records that the server metadata with the CAS id `cas` was still unconfirmed at `time` on the
+/// server's clock. No locks are granted while the metadata is unconfirmed. If a time is already
+/// recorded for that CAS id, it is kept.
 void write_unconfirmed_marker(Server& server, std::string_view key, std::uint64_t cas,
                               std::int64_t time);
 /// Returns the metadata's CAS id (`subject`) and the time (`number`) that

@@ -10,9 +10,10 @@ std::optional<MarkerValue> parse_marker(const Snapshot& snapshot) {
   return snapshot.lock ? MarkerValue::parse(snapshot.lock->value) : std::nullopt;
 }
 
-/// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. The
-/// write is skipped unless the connection leads to the run of memcached that `incarnation`
-/// identifies, so it never reaches a server that has restarted since.
+/// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. If the
+/// connection leads to another run of memcached than `incarnation`, the marker is only read, so
+/// that a write never reaches a server that has restarted in the meantime. The default of 0 always
+/// only reads.
 Snapshot write_and_read_marker(Server& server, Connection::Write write, std::string_view key,
                                std::uint64_t incarnation = 0) {
   const std::string item_key = server.options().prefix + std::string(write.key);

@@ -60,8 +60,9 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
   Snapshot result = server.execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
-    // First create or read the item in which earlier library versions keep their fencing epoch,
-    // because new metadata must start from the same value.
+    // First create or read the legacy epoch item, in which earlier library versions keep their
+    // fencing epoch, because new metadata must start from the same epoch. Also create the item that
+    // stores the flush count for detect_flush().
     const std::string new_legacy_value =
         LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{{{.key = legacy_epoch_key,

@@ -19,8 +19,9 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
     }
     grant.alone = record.entries.size() == 1;
 
-    // The receiver gets only its own entry, because anyone who reads the id of another waiter
-    // on the network could forge a grant to it.
+    // Send the holder only its own entry. The full record would reveal the other waiters'
+    // acquisition ids on the network, and anyone who knows a waiter's id can forge a grant notice
+    // for it.
     Record single_entry_record;
     single_entry_record.expiry = record.expiry;
     single_entry_record.entries = {holder};

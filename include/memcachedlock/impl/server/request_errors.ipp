@@ -20,9 +20,9 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
   if (is_cause_obvious || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
 
   if (failure.kind == Kind::timeout) {
-    // A timeout on the first request may mean that the server speaks another protocol and is
-    // waiting for more input. Testing for that takes time, so skip it if other requests are queued
-    // behind this one (as a FailFastScope indicates).
+    // A timeout on a connection's first request may mean that the server speaks another protocol
+    // and is waiting for more input. Testing for that takes time, so skip the test inside a
+    // FailFastScope, where other requests may be queued behind this one.
     const bool may_check_for_wrong_protocol =
         failure.did_first_request_time_out && !has_responded_before && !FailFastScope::is_active();
     return may_check_for_wrong_protocol ? explain_outage(address_, options_) : std::nullopt;

@@ -34,10 +34,9 @@ struct Admission {
   bool is_restart_pause = false;
   /// The server is known to have been restarted or flushed, rather than being new.
   bool is_after_restart_or_flush = false;
-  /// Whether the caller must record on the server that a lock was granted, by calling
-  /// write_granted_marker() once it has the lock. After that, holders from before a restart or
-  /// flush may no longer restore their locks. They are given 1.5 s to do so, so this stays false
-  /// for that long, even if this client may lock sooner.
+  /// Whether the caller must call write_granted_marker() once it has the lock. That marker stops
+  /// holders from before a restart or flush from restoring their locks, so this flag stays false
+  /// during the restart pause, even if this client may already lock.
   bool needs_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server metadata, if it was read
 };
@@ -49,9 +48,10 @@ struct Admission {
 /// acquire that does not need the full guard still waits for the restart pause, the 1.5 s in which
 /// earlier holders restore their locks.
 ///
-/// Both waits count from when any client first reached the server after the restart or flush. The
-/// tracker takes that to be when this process first saw the new server metadata, or the metadata's
-/// creation time if that is provably earlier. A forked child inherits its parent's knowledge.
+/// Both waits start when any client first reached the server after the restart or flush. The
+/// tracker estimates that moment as the time at which this process first saw the new server
+/// metadata, or as the metadata's creation time if that is provably earlier. A forked child
+/// inherits the tracker's state.
 ///
 /// Thread-safe, and sends no requests. The fencing epoch never decreases.
 class RestartTracker {
@@ -71,8 +71,9 @@ class RestartTracker {
   /// Records the server's time, uptime and flush count. Must be called each time they are read.
   void note_reading(const ClockReading& reading);
   /// Records how many flushes the server has executed, and the longest lease of clients that run
-  /// earlier library versions. Since 1.6.25, memcached may keep an item that is read during
-  /// `flush_all` while it drops the locks, so metadata that predates a flush must be recreated.
+  /// earlier library versions. The flush count is needed to recognize metadata that has survived a
+  /// flush and needs a new id. Since 1.6.25, memcached may keep an item that is read during
+  /// `flush_all`, although it drops the locks.
   void note_flushes(std::uint64_t flushes, std::chrono::milliseconds legacy_max_lease);
   /// Whether the server was flushed after `metadata` was created. `flushes` is the server's current
   /// flush count.
@@ -83,11 +84,11 @@ class RestartTracker {
   /// lease is at least `lease`.
   [[nodiscard]] bool is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 std::chrono::milliseconds lease, std::uint64_t incarnation);
-  /// Returns new metadata, without a server list, for a server that has none. Its fencing epoch is
-  /// at least 2 above `highest_peer_epoch`, the highest epoch of the other servers, because a
-  /// concurrent server list change may use that epoch plus 1. Its longest lease is at least
-  /// `longest_known_lease`. `reading` must be current, and `created_at` is an upper bound on the
-  /// server's current time.
+  /// Returns new metadata, without a server list, for a server that has no metadata.
+  /// `highest_peer_epoch` is the highest fencing epoch of the other servers. The new epoch is at
+  /// least 2 higher, because a concurrent server list change may use `highest_peer_epoch` + 1. The
+  /// new longest lease is at least `longest_known_lease`. `reading` must be current, and
+  /// `created_at` is an upper bound on the server's current time.
   [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest_known_lease,
                                              const ClockReading& reading, std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch) const;
@@ -108,9 +109,9 @@ class RestartTracker {
   /// lost recently. If so, the caller gets that time from Connection::read_last_flush(), after it
   /// has read the metadata.
   [[nodiscard]] bool needs_last_flush_time(const ServerMetadata& metadata) const;
-  /// Whether `metadata`, requested at `sent_at`, is metadata that this client had already seen
-  /// replaced by newer metadata. A restart or flush never brings old metadata back, so two
-  /// different servers must be responding at this address.
+  /// Whether the server returned old `metadata` to a request sent at `sent_at`, although this
+  /// client had already seen its replacement by then. A restart or flush never brings old metadata
+  /// back, so two different servers must be responding at this address.
   [[nodiscard]] bool is_superseded_metadata(const ServerMetadata& metadata,
                                             Clock::time_point sent_at) const;
   /// Whether the metadata was modified since it was last observed but still has the same id, which
@@ -153,11 +154,11 @@ class RestartTracker {
     std::int64_t created_at = 0;      // when the metadata was created, by the server's clock
     Clock::time_point metadata_first_seen_at{};
     Clock::time_point generation_start{};  // latest possible time of the restart or flush
-    Clock::time_point previous_metadata_last_seen_at{};  // when the previous metadata was last seen
-    std::chrono::milliseconds max_lease_before_restart{
-        0};                                  // longest lease before the restart or flush
+    Clock::time_point previous_metadata_last_seen_at{};
+    // The longest lease known before the restart or flush.
+    std::chrono::milliseconds max_lease_before_restart{0};
     std::chrono::milliseconds max_lease{0};  // longest lease seen or used so far
-    bool used_earlier_generation = false;    // we used the server before it restarted
+    bool used_earlier_generation = false;    // we used the server before a restart or flush
     bool may_have_lost_locks = false;        // holders may try to restore erased locks
     bool has_granted_lock = false;           // a lock was granted since the restart or flush
     // An upper bound on the leases that were granted before the last restart or flush. Set when the

@@ -153,11 +153,11 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& me
     return new_metadata;
   }
 
-  // Raise a fencing epoch (the high-order part of fencing tokens) that is too low, because tokens
-  // would otherwise decrease. This happens if the server's clock was set back before a restart, or
-  // if the metadata is older than what this client has seen. Metadata with another id needs an
-  // epoch above the known one, because the CAS ids in its tokens may have started over
-  // (PROTOCOL.md, "Rules of fencing tokens").
+  // If this client has already seen newer metadata, raise the fencing epoch so that fencing tokens
+  // do not decrease. This can happen if the server's clock was set back before a restart. With the
+  // same metadata id, the highest epoch seen so far is enough. With another id, the epoch must
+  // exceed it, because the CAS ids in the tokens may have started over (PROTOCOL.md, "Rules of
+  // fencing tokens").
   if (observed.is_newer_than(metadata, cas, incarnation)) {
     new_metadata.fencing_epoch = observed.fencing_epoch + (metadata.id != observed.id ? 1 : 0);
     return new_metadata;
@@ -208,9 +208,9 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
 
 void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
   if (observed_state_.id != 0) {
-    // Remember that this client used the server before this restart or flush, which makes it wait
-    // for a full lease under RestartGuard::known. A client that saw the previous metadata only
-    // during its first 1.5 s (the restart pause) is still treated as new.
+    // Remember that this client used the server before this restart or flush, because it must then
+    // wait for a full lease under RestartGuard::known. A client that saw the previous metadata only
+    // during that generation's restart pause is still treated as a new client.
     if (metadata_last_seen_at_ >= end_of_pause(restart_window_))
       observed_state_.used_earlier_generation = true;
     observed_state_.previous_metadata_ids.at(observed_state_.previous_metadata_count++ %
@@ -250,9 +250,9 @@ void RestartTracker::estimate_generation_start() {
     observed_state_.generation_start = std::min(observed_state_.generation_start, created_at);
 }
 
-/// Returns when the period ends in which only earlier holders may lock after a restart or flush.
-/// Once any client has been granted a new lock, those holders may no longer restore theirs, so the
-/// period is over for all clients.
+/// Returns when the restart pause ends, which is at most `max_pause` after the generation's start.
+/// Returns a time in the past if no locks can have been lost, or if any client has already been
+/// granted a new lock, because earlier holders may then no longer restore theirs.
 Clock::time_point RestartTracker::end_of_pause(milliseconds max_pause) const {
   if (!observed_state_.may_have_lost_locks || observed_state_.has_granted_lock) return {};
   return observed_state_.generation_start + std::min(pause, max_pause);
@@ -281,9 +281,10 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(restart_window_);
   } else {
-    // An acquire waits for the length of its own lease, but no longer than the longest lease that
-    // the restart or flush can have erased. That limit is frozen once the first acquire has
-    // finished waiting, because a longer lease that appears afterward belongs to a new lock.
+    // An acquire waits for the duration of its own lease, but no longer than `max_erased_lease`,
+    // the longest lease that the restart or flush can have erased. That limit is set when the first
+    // acquire has finished waiting. It never increases afterward, because a longer lease that
+    // appears later belongs to a new lock.
     std::optional<milliseconds>& max_erased_lease = observed_state_.max_erased_lease;
     if (max_erased_lease && max_reported_lease)
       max_erased_lease =

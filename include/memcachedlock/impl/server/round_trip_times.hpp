@@ -31,7 +31,8 @@ class RoundTripTimes {
     return last_response_at_;
   }
 
-  /// Records that a request sent at `began` has just completed. See Server::is_foreground_thread().
+  /// Records that a request sent at `began` has just completed. Only requests of foreground threads
+  /// (see Server::is_foreground_thread()) update smoothed() and last_response_at().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
     previous_duration_.store(last(), relaxed);

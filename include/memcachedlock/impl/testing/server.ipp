@@ -87,9 +87,10 @@ class Server::State {
                             "memcachedlock: a forked child cannot control a testing::Server");
   }
 
-  /// Starts or restarts the server with an empty store. Among servers that start within the same
-  /// second, fencing tokens are ordered by memcached's PID. Using the current microsecond as the
-  /// PID therefore keeps the tokens increasing from one test to the next, even across processes.
+  /// Starts or restarts the server with an empty store. The simulated PID is the current
+  /// microsecond within the second. Fencing tokens of servers that start in the same second are
+  /// ordered by PID, so this keeps them increasing from one test to the next, even across
+  /// processes.
   void start() {
     socket_server.reset();
     constexpr std::chrono::seconds second{1};

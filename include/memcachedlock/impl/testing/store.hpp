@@ -67,8 +67,8 @@ class Store {
   const StartupConfig startup_;
   std::int64_t time_;
   std::uint64_t last_cas_;
-  // The `oldest` field of `stats settings`: the second before the last flush, on memcached's
-  // internal clock, which starts 60 s ahead of the uptime. It is 0 if there has been no flush.
+  // The `oldest` field of `stats settings`, which is the time of the last flush minus 1 s, or 0 if
+  // there has been no flush. memcached measures it on a clock that shows the uptime plus 60 s.
   std::int64_t oldest_setting_ = 0;
   bool shows_settings_ = true;
   std::map<std::string, Item> items_;
