@@ -21,7 +21,7 @@ struct AcquireState {
   /// False if our last append left the record unchanged, which means that the item is full.
   bool append_can_succeed = true;
   bool may_queue = false;  ///< the acquire may wait in the queue
-  /// Our turn in the queue could come before the wait times out.
+  /// If we join the queue, the lock may be granted to us before our wait times out.
   bool may_be_granted_before_timeout = false;
   bool is_newly_queued = false;  ///< this read is the first that shows us in the queue
   /// We are waiting and must write to the lock's item, either because our queue entry or the item

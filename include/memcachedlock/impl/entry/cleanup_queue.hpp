@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 
 /// Whether the entry to remove is known to have been stored in memcached. If it was, the cleanup is
 /// done as soon as a read does not show the entry. If not, the write that adds the entry may still
-/// be in flight, so the cleanup must keep checking. Otherwise the entry could appear later and
+/// be in flight, so the cleanup keeps checking. An entry that arrived after the last check would
 /// block other clients for a whole lease.
 enum class WasStored {
   yes,

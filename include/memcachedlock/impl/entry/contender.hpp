@@ -85,10 +85,11 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
-  /// Called when the acquire gives up. If our last read showed a client that was granted the lock
-  /// but has not confirmed it, makes that client's entry expire soon. That client may have
-  /// crashed, and without this, callers with short wait timeouts would always give up before they
-  /// were allowed to remove its entry.
+  /// Called when the acquire gives up, so that a crashed client does not block the key for long. If
+  /// our last read showed a client that has not confirmed its grant, moves that client's END to at
+  /// most 2 s from now. A waiter may remove such an entry only after watching it for the
+  /// confirmation grace, so callers with shorter wait timeouts would otherwise be blocked until its
+  /// original END.
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] HomeServers& home_servers() noexcept { return home_servers_; }
   void skip_restart_guard() noexcept { restart_guard_ = RestartGuard::off; }
@@ -98,8 +99,9 @@ class Contender {
   struct QueueJoinPolicy {
     /// The attempt joins only if the lock may be granted before this time.
     Clock::time_point until = do_not_queue;
-    /// If set, the attempt does not join while a thread of this process holds the lock, because
-    /// that thread will wake the waiter.
+    /// Whether the caller waits in this process's local queue. If so, it does not join the queue in
+    /// memcached while another thread of this process holds the lock, because that thread wakes the
+    /// caller when it unlocks.
     bool in_local_queue = false;
   };
   /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none if
@@ -165,17 +167,16 @@ class Contender {
   [[nodiscard]] Record parse_response(Response& response);
   void clean_up_after_error(const std::exception& error);
   /// Switches to a new acquisition id, which is required whenever a read does not show our entry.
-  /// That entry may have been granted the lock and then removed between two of our reads. If we
-  /// reused its id, a delayed notification of that grant would make us believe that we hold the
-  /// lock.
+  /// The entry may have been granted the lock and then removed between two of our reads. If our
+  /// next entry had the same id, a delayed notification of the old grant would make us believe that
+  /// we hold the lock.
   void new_acquisition_id();
 
   void note_entry_is_holder(const Record& record);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& record, const Snapshot& snapshot);
-  /// Rewrites the record with a `cas` that confirms that we got the lock and restarts our
-  /// lease.
+  /// Rewrites the record with a `cas` that confirms our grant and restarts our lease.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
   /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
@@ -257,13 +258,15 @@ class Contender {
   bool is_in_record_ = false;  // our entry was in the record when it was last read
 
   // State of the whole acquire, which persists when the entry is replaced.
-  // Whether a request failed and may still be in flight. If it arrived after we were granted the
-  // lock, it could shorten our entry's expiry time.
+
+  // Whether a request failed while we were queued, and so may still be in flight. If a delayed
+  // refresh of our queue entry arrived between our grant and its confirmation, it could move the
+  // entry's END to an earlier time.
   bool has_unanswered_request_ = false;
-  // Whether the previous response showed that we have cleared our entry's `has_bounded_flag`, which
-  // tells waiters to wait for the stored expiry time instead of timing our lease themselves. If one
-  // of our writes got no response, we rely on the lease only after two consecutive responses have
-  // shown this.
+  // Whether the previous response showed that our entry is no longer bounded (Entry::is_bounded()),
+  // so that waiters wait for its END instead of timing our lease themselves. After an
+  // unacknowledged write, write_if_lease_not_valid() requires two consecutive responses that show
+  // this.
   bool was_unbounded_in_last_read_ = false;
   LastReadResult last_read_result_ = LastReadResult::none;
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
@@ -279,7 +282,7 @@ class Contender {
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// While the server list changes, a key must be locked at both its old and its new server. Given a
 /// key that is held at `first`, tries to lock it at the other server without waiting, and returns
-/// nothing if it is not available there. This works even if that server has just restarted, because
+/// nothing if it is not available there. The restart guard of the other server is skipped, because
 /// the lease at `first` already excludes other holders. Throws Unavailable, ServerError.
 std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::string label,
                                                         HomeServer first, InheritedToken fence,

@@ -7,12 +7,12 @@
 // If the key is held, process_response() summarizes the record as an AcquireState, performs the
 // write that next_action() chooses (entry/action.hpp), and returns Contended. A thread's first
 // attempt is usually not allowed to queue. Its second attempt appends our entry, either in
-// send_first_request() or as that write. A later attempt learns of the grant from a notification,
-// in accept(), or by polling the record.
+// send_first_request() or as Action::enqueue. A later attempt learns of the grant from a
+// notification, in accept_grant_notice(), or by polling the record.
 //
 // Each attempt also removes the expired entries ahead of ours. An entry has expired when the
 // server's clock has passed its expiry time, or when our own clock shows that a holder has not
-// renewed its lease in time (PROTOCOL.md, "Expired entries"). contender.hpp defines the terms.
+// renewed its lease in time (PROTOCOL.md, "Expired entries").
 #include "contender.hpp"
 
 #include <fmt/format.h>
@@ -51,14 +51,14 @@ using std::chrono::milliseconds;
 constexpr std::size_t max_queued_waiters = 200;
 
 // If at least this much of its wait timeout remains, a waiter joins the queue even when the typical
-// hold time suggests that its turn will come too late, because the holders may release sooner than
+// hold time suggests that the grant will come too late, because the holders may release sooner than
 // usual.
 constexpr milliseconds always_enqueue_wait_threshold{5};
 
-// How often one call of try_acquire() may renew the entry of a waiter.
+// The maximum number of times that one call of try_acquire() refreshes our queue entry.
 constexpr int max_wait_refreshes = 4;
 
-/// Until when a server is presumed to be out of memory.
+/// Per-server state: the time until which this process assumes that the server is out of memory.
 struct ServerOutOfMemoryState {
   std::atomic<Clock::time_point> until;
 };
@@ -75,7 +75,8 @@ bool should_assume_out_of_memory(const RoutedLock& lock, int retries) {
   return true;
 }
 
-/// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
+/// Whether a waiter should rewrite the record, because its log needs compaction or its item would
+/// expire before a lease that is granted now.
 bool needs_rewrite(const Record& record, const RoutedLock& lock) {
   const milliseconds needed_item_lifetime =
       min_item_ttl(*lock, lock->first_lease.length) + confirmation_grace;
@@ -105,8 +106,9 @@ void update_key_stats(const Record& record, const RoutedLock& lock,
   lock->stats.note_free_capacity(lock.item_hash(), has_room ? lock->capacity : 0);
 }
 
-/// Whether the lock may be granted before `until`. If not, the acquire polls, because joining the
-/// queue and leaving it again would delay others.
+/// Estimates whether an acquire that queues behind `waiters` others may be granted the lock before
+/// `until`. If not, the acquire polls, because joining the queue and leaving it again would delay
+/// others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto remaining = until - Clock::now();
   return remaining >= always_enqueue_wait_threshold ||
@@ -114,9 +116,9 @@ bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::
 }
 
 /// Whether `holder` is a thread of this process that will wake us when it unlocks. It will not if
-/// its client has a different server list and so a separate in-process queue, if it has not noticed
-/// that it got the lock, or if the lock is merely reserved for it. The holder must also be
-/// exclusive, because otherwise we may be waiting for other processes too.
+/// it uses a different server list and therefore a different local queue, if it has not confirmed
+/// its grant, or if its entry is only a reservation. A holder that is not exclusive does not count
+/// either, because holders in other processes may share the lock with it.
 bool will_wake_local_waiters(const Entry& holder, const LockSpec& spec) {
   if (!belongs_to_this_process(holder.acquisition_id) ||
       !spec.stats.was_held_with_server_list(spec.server_list_hash))
@@ -166,7 +168,7 @@ Contender::Attempt Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 
   // Write nothing if the server is known to have restarted so recently that no lock may be granted.
   // A restart that we do not know about yet is detected later, from the response. Skip this check
-  // after a failed prefetch, because it could contact the failing server again.
+  // after a failed prefetch, because prepare() could contact the failing server again.
   if (!has_prefetch_failed()) {
     const Admission admission = spec().cluster->prepare(routed_lock().server(), spec().key,
                                                         spec().options.timeout, restart_guard_);
@@ -227,7 +229,7 @@ bool Contender::may_write_new_entry() const noexcept {
                             last_read_result_ == LastReadResult::contended);
 }
 
-/// Returns a pause if the lock's log has grown too long, at most once per acquire. Compacting the
+/// Returns a delay if the lock's log has grown too long, at most once per acquire. Compacting the
 /// log needs a `cas`, which would keep failing if new clients appended their entries without a
 /// pause.
 std::optional<Contender::CompactionDelay> Contender::take_compaction_delay() {
@@ -363,9 +365,9 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& record
   const bool was_unbounded_in_last_read = was_unbounded_in_last_read_;
   was_unbounded_in_last_read_ = was_last_write_applied && !last_write.is_bounded;
 
-  // Our write did not take effect, so write again. A `cas` is needed only to extend the item's TTL.
-  // If ours failed but another client has extended the TTL far enough, append a renewal instead,
-  // because an append cannot fail on a concurrent write.
+  // Our last write did not take effect, so write again. Normally we rewrite the record, which also
+  // extends the item's TTL. But if our last rewrite lost a race and the item already outlives our
+  // lease, we append a renewal, which a concurrent write cannot make fail.
   if (!was_last_write_applied) {
     const bool lost_cas_race =
         last_write.did_set_item_ttl && record.expiry != 0 && item_outlives_lease;
@@ -377,11 +379,11 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& record
   if (!our_entry.confirmed || our_entry.end < last_write.end)
     return writer_.extend(our_entry, lease);
 
-  // Waiters time our lease from when they see our entry's `count` change, whereas we time it from
-  // our latest write. If an earlier write got no response, the change may come from that write, so
-  // waiters could remove us while we still rely on the lease. In that case extend() tells waiters
-  // to use the stored expiry time instead, and we repeat it until two consecutive responses show
-  // that it took effect (PROTOCOL.md, "Rules of watched leases").
+  // Waiters time our lease from when they see our entry's COUNT change, whereas we time it from our
+  // latest write. An earlier, unacknowledged write may have caused that change, in which case the
+  // waiters' timers would expire before ours. To prevent that, extend() marks our entry as not
+  // bounded, so that waiters use its END instead. Repeat it until two consecutive responses show
+  // the entry as not bounded (PROTOCOL.md, "Rules of watched leases").
   if (writer_.unacked_writes() > 0 && !was_unbounded_in_last_read)
     return writer_.extend(our_entry, lease);
 
@@ -412,10 +414,10 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
   const bool confirmed = confirmation == GrantConfirmation::done;
   queue_wait_.end();
 
-  // To be fair to other processes, our threads may pass the lock among themselves only for a
-  // limited time, measured from `cohort_.since`. That period normally begins when our request was
-  // sent. If the threads can pass the lock without contacting memcached, it begins now, so that a
-  // slow response does not use it up.
+  // To be fair to other processes, a cohort of our threads may hand the lock over only for a
+  // limited time after `cohort_.since`. That period normally begins with the lease. It begins now
+  // if the grant is unconfirmed or if hand-overs need no request (may_reuse_entry()), so that the
+  // time before the grant reached us does not count against it.
   const bool starts_cohort_at_send_time = confirmed && !spec().may_reuse_entry();
   if (cohort_.hand_over_count == 0)
     cohort_.since = starts_cohort_at_send_time ? lease_start : Clock::now();
@@ -425,10 +427,9 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
   // list").
   const Admission admission = routed_lock().admit(snapshot, restart_guard_);
 
-  // If the server has restarted since the record was read, our entry is gone. Otherwise, store a
-  // marker which says that the server has granted a lock, so that holders from before a restart no
-  // longer restore their locks. That write returns false if it finds that the server has restarted
-  // in the meantime.
+  // If the server has restarted since the record was read, our entry is gone. Otherwise, store the
+  // `^granted` marker, which tells holders from before a restart that it is too late to reclaim
+  // their locks. write_granted_marker() returns false if the server has restarted in the meantime.
   bool was_lost_in_restart = admission.cache_generation.incarnation != snapshot.incarnation;
   if (!was_lost_in_restart && admission.is_admitted)
     was_lost_in_restart =
@@ -452,8 +453,8 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
                   .unacked_writes = writer_.unacked_writes()};
   forget();
 
-  // Release the lock again if the server has restarted, may not grant locks yet after an earlier
-  // restart, or responded so late that the caller would lose the lease immediately.
+  // Release the lock again if the server has just restarted, if the restart guard still blocks
+  // acquires, or if the response came so late that the caller would lose the lease immediately.
   if (was_lost_in_restart || !admission.is_admitted || granted.is_nearly_expired()) {
     granted.remove_now();
     if (!admission.is_admitted)
@@ -626,9 +627,10 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   if (!lease || must_confirm_before_use())
     return process_response(writer_.extend(*our_entry, writer_.lease()));
 
-  // The notification contains only our entry. Add a placeholder for the other entries, so that the
-  // release does not delete the whole record. The placeholder is never written to the server,
-  // because this grant has no usable CAS id.
+  // The notification contains only our entry. If the record has other entries, add a placeholder
+  // for them, so that the release does not treat us as the only entry and delete the item. The
+  // placeholder never reaches the server, because lease_from_notification() has made the CAS id
+  // unusable for a rewrite.
   if (!grant.alone) {
     record->entries.push_back(entry_of(lock_request(), "others"));
     record->entries.back().capacity = exclusive;
@@ -642,8 +644,9 @@ bool Contender::must_confirm_before_use() const {
   // confirmation to a background thread. If the process stalled before that thread ran, another
   // client could take the lock within 2 s.
   if (!spec().is_fail_open() || spec().options.renew) return true;
-  // A delayed request from our time as a waiter could still arrive and shorten our entry's expiry
-  // time. Once we have confirmed the grant, such a request can only extend it.
+  // A failed refresh of our queue entry may still be in flight. If it arrives before our
+  // confirmation, it can move the entry's END to an earlier time, whereas afterward it can only
+  // postpone END.
   if (has_unanswered_request_) return true;
   // During a server list change, and for a named owner, the notification does not carry enough
   // information to determine the fencing token.
@@ -704,8 +707,8 @@ void Contender::dequeue_async() noexcept {
   const bool has_prefetch_succeeded = prefetch_result_ && !prefetch_result_->error;
   bool may_entry_be_stored = is_in_record_ || writer_.may_have_stored_entry();
 
-  // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
-  // nothing to remove.
+  // If the prefetched record differs from the one that we sent, our `add` has probably failed.
+  // Schedule a removal only if the record does contain our entry.
   if (has_prefetch_succeeded && !prefetch_result_->response.snapshot.matches_sent_value) {
     try {
       const auto record = parse_record(prefetch_result_->response.snapshot.lock);
@@ -734,8 +737,8 @@ void Contender::shorten_unconfirmed_grants() noexcept {
 }
 
 std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
-  // Keep the entry if some of our writes to it may still be in flight, because the thread that
-  // takes it over would not know to allow for them.
+  // Do not pass on an entry with unacknowledged writes. The next thread would not know that they
+  // may still arrive and change the entry's COUNT.
   if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
   QueueEntry queue_entry{routed_lock(), writer_.take_acquisition_id()};
   forget();
@@ -755,13 +758,13 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 
 // After a restart of memcached (PROTOCOL.md, "Rules of restarts")
 
-/// After a restart or flush, earlier holders write their entries again to restore their locks. If
-/// they found our entry there, they would conclude that they had lost the lock. We learn of a flush
-/// only from the response to the write that added our entry, so we remove the entry again at once,
-/// before we even check whether the server may grant locks.
+/// After a restart or flush, earlier holders reclaim their locks by writing their entries again. A
+/// holder that finds our entry in the record concludes that it has lost the lock. We can learn of a
+/// flush only after our entry has been written, so we remove the entry at once, even before we ask
+/// the restart guard whether the server may grant locks.
 ///
-/// If the server appears freshly flushed in every iteration, it is out of memory and cannot keep
-/// any item.
+/// Throws the out-of-memory error if the server metadata is new in each of `max_tries` responses,
+/// because that means that the server cannot keep any item.
 std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     // If the record disappeared while we were queued, read the metadata to check for a flush.
@@ -942,9 +945,9 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   replace_released_entries(server, senders);
 
   // If the server was restarted or flushed, remove all of our new entries now, because they would
-  // stop earlier holders from restoring their locks. Leaving that to each key's try_acquire() would
-  // be too slow, because the first of those calls must recreate the server's metadata before the
-  // others run.
+  // stop earlier holders from restoring their locks. If each key's try_acquire() removed its own
+  // entry, the remaining entries would stay in place while the first of those calls recreates the
+  // server metadata.
   std::erase_if(senders, [](const Contender* contender) {
     return !contender->needs_restart_guard_check(contender->prefetch_result_->response.snapshot);
   });

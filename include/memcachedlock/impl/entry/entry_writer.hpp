@@ -31,8 +31,8 @@ struct Response {
 
 /// Writes the entry of one holder or waiter to memcached, under an acquisition id that is never
 /// reused. It remembers its last write, so that the caller can check whether that write took
-/// effect. It did if the entry that is read back has at least the written expiry time (`end`) and
-/// version (`count`), and the lease or wait then counts from when the write was sent.
+/// effect. A write has taken effect if the entry that is read back has at least the END and COUNT
+/// that were written. The lease or wait then counts from when that write was sent.
 ///
 /// Used by one thread at a time.
 class EntryWriter {
@@ -59,9 +59,9 @@ class EntryWriter {
     std::int64_t end = 0;
     std::uint64_t count = 0;
     bool did_set_item_ttl = false;  ///< the write also set the TTL of the lock's item
-    /// Whether the write promised that the lease is no longer than the duration stored in the
-    /// entry. A write that withdraws this promise has taken effect only once Entry::is_bounded() is
-    /// false for the entry that is read back.
+    /// Whether the write left the entry bounded, which means that its lease is no longer than its
+    /// LEASE_MS. If not, the write has taken effect only once Entry::is_bounded() is false for the
+    /// entry that is read back.
     bool is_bounded = true;
   };
   [[nodiscard]] const LastWrite& written() const noexcept { return last_write_; }
@@ -69,12 +69,11 @@ class EntryWriter {
   /// `count`.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
   /// Makes this writer responsible for an existing entry that another thread of this process wrote.
-  /// The second argument describes that thread's last write.
+  /// `last_write` describes that thread's last write.
   void take_over(std::string acquisition_id, const LastWrite& last_write) noexcept;
 
-  /// Identifies the server's state when this acquire last checked that the server may grant locks.
-  /// The value changes with each restart or flush. If the server has restarted since that check,
-  /// add() and enqueue() only read the record.
+  /// The server's cache generation when this acquire last passed the restart guard. If the server
+  /// has restarted since then, add() and enqueue() only read the record.
   [[nodiscard]] const CacheGeneration& checked_cache_generation() const noexcept {
     return checked_cache_generation_;
   }

@@ -71,9 +71,9 @@ Response EntryWriter::read_with_metadata() { return send({.key = &lock_->key}); 
 
 Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
-  // write_record() can combine the requests of several threads if a lock has many holders. The
-  // key's statistics lag behind a sudden burst of readers, so also assume many holders if the lock
-  // is not exclusive and all connections are in use.
+  // If a lock has many holders, write_record() combines the requests of several threads into one.
+  // The key's statistics reflect a sudden burst of shared holders only after a delay, so also
+  // expect many holders if the lock is not exclusive and all connections are in use.
   const bool expects_many_holders =
       lock_->stats.has_many_holders() || (lock_->capacity != exclusive && lock_.server().is_busy());
   return {write_record(lock_.server(), write, expects_many_holders), sent_at};

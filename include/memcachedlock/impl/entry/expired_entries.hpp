@@ -1,8 +1,8 @@
 // Finds the holders and waiters of a lock that have expired, usually because their process has
 // crashed, and builds the writes that remove them.
 //
-// A waiter that is granted the lock must confirm, which it does by writing
-// to its entry. Until then it is an unconfirmed holder, and expires after a short timeout.
+// A waiter that is granted the lock must confirm the grant by writing to its entry. Until then it
+// is an unconfirmed holder, which expires at the end of the confirmation grace.
 #pragma once
 
 #include <cstdint>
@@ -51,9 +51,10 @@ class ExpiredEntries {
   void warn_if_holder_expired(const Record& record) const noexcept;
 
   /// Returns the record without the expired entries if the caller should rewrite it with a `cas`.
-  /// Returns nothing if the caller should append removals() instead. A rewrite is better when there
-  /// is much to remove or the item is full. But unlike an append, a rewrite fails if another client
-  /// writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of `record`.
+  /// Returns nothing if the caller should append removal_log_ops() instead. A rewrite is better
+  /// when there is much to remove or the item is full. But unlike an append, a rewrite fails if
+  /// another client writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of
+  /// `record`.
   [[nodiscard]] std::optional<Record> pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id);
   [[nodiscard]] std::string removal_log_ops() const;
@@ -79,8 +80,9 @@ class ExpiredEntries {
   // For each entry of the record, when this process first saw it in its current state.
   std::vector<Clock::time_point> unchanged_since_;
   bool was_last_removal_rewrite_ = false;
-  std::uint64_t cas_id_before_last_removal_ =
-      0;  // the record's CAS id before we last appended removals
+  // The record's CAS id just before we last appended removals. If it is unchanged afterward, the
+  // append failed because the item is full.
+  std::uint64_t cas_id_before_last_removal_ = 0;
 };
 
 /// Rewrites `record` so that each holder that has not confirmed its grant expires within

@@ -27,11 +27,11 @@ constexpr std::size_t max_removals_per_append = 16;
 /// it has expired by ours.
 Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + milliseconds(10); }
 
-/// Returns the polling interval for a waiter that is queued behind `entry`. If `entry` gets the
-/// lock but does not confirm that in time, it is removed, along with every waiter that wrote
-/// nothing during that timeout. A live waiter needs three intervals to avoid this: one to notice
-/// the grant, one to see that the confirmation is late, and one to write to its own entry. So the
-/// interval is at most a third of the timeout.
+/// Returns the longest polling interval that is safe for a waiter behind `entry`. If `entry` does
+/// not confirm its grant within the confirmation grace, it is removed, along with every waiter that
+/// wrote nothing in that time. A live waiter needs three polls to avoid being removed: one to
+/// notice the grant, one to see that the confirmation is late, and one to write to its own entry.
+/// The interval is therefore at most a third of the confirmation grace.
 milliseconds max_poll_interval_behind(const Entry& entry) {
   return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }
@@ -51,7 +51,8 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
   max_time_without_write_ = milliseconds::max();
   latest_poll_time_ = Clock::time_point::max();
   unchanged_since_.clear();
-  // This process has released the first entry, but its removal has failed or not arrived yet.
+  // If this process has already released the first entry, treat it as expired instead of waiting
+  // for the background removal, which has failed or not arrived yet.
   if (!record.entries.empty() && was_released(record.entries.front().acquisition_id)) {
     expired_.emplace_back(record.entries.front().acquisition_id, record.entries.front().count);
     return;
@@ -63,8 +64,8 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
 
 /// Whether our own clock shows that `holder` has outlived its lease, or its time to confirm the
 /// grant. `unchanged_since` is when this process first saw the holder's latest write, so the lease
-/// began no later than that. As a side effect, moves our next poll (`latest_poll_time_`) forward to
-/// when the holder will expire, and sets `max_time_without_write_` if its confirmation is late.
+/// began no later than that. Also lowers `latest_poll_time_` so that we poll when the holder
+/// expires, and lowers `max_time_without_write_` if the holder is late in confirming its grant.
 bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point unchanged_since,
                                         Clock::time_point now) {
   const milliseconds lease_or_grace =
@@ -146,10 +147,9 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
     if (!expired_entry_first_seen_at_) expired_entry_first_seen_at_ = now;
     if (!is_removal_delay_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(record.entries).first(holders), &Entry::confirmed)) {
-    // Nothing has expired, so reset the timer with which we give the waiters ahead of us the first
-    // chance to remove an expired entry. Keep it running while a new holder has not confirmed
-    // its grant. That holder may be dead too, and we should not wait a second time for waiters that
-    // did not remove the previous one.
+    // Nothing has expired, so the removal delay starts again with the next expired entry. The delay
+    // is not reset while a holder is unconfirmed, because that holder may be dead too, and we
+    // should not defer again to waiters that failed to remove the previous expired entry.
     expired_entry_first_seen_at_.reset();
   }
 }
@@ -191,10 +191,10 @@ std::string ExpiredEntries::removal_log_ops() const {
   return log_ops;
 }
 
-/// This cannot cut a live holder's lease short. Until a holder confirms that it got the lock,
-/// it relies on a lease of at most `confirmation_grace` (2 s). That lease began before `record`
-/// was read, so it ends before the expiry time that we write. If the holder confirms before our
-/// `cas`, the `cas` fails. If it confirms afterward, it sets a new expiry time.
+/// Shortening END cannot cut a live holder's lease short. Until a holder confirms that it got the
+/// lock, it relies on a lease of at most `confirmation_grace` (2 s). That lease began before
+/// `record` was read, so it ends before the expiry time that we write. If the holder confirms
+/// before our `cas`, the `cas` fails. If it confirms afterward, it sets a new expiry time.
 void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, const Cas& cas) {
   const std::int64_t end = server.clock().lease_end_time(confirmation_grace);
   bool has_shortened_entry = false;

@@ -111,10 +111,12 @@ struct HeldEntry {
   const RoutedLock lock;
   const std::string acquisition_id;
   const HomeServer home;
-  const Clock::time_point since = Clock::now();
-  const Clock::time_point
-      acquire_sent_at;  ///< when the acquiring request was sent, if there was one
-  /// Cleared when the entry is handed to another thread or scheduled for removal.
+  const Clock::time_point since = Clock::now();  ///< when the acquire completed
+  /// When the request that acquired the lock was sent. It equals `since` if the grant was used
+  /// without a confirming request.
+  const Clock::time_point acquire_sent_at;
+  /// Whether this holder still has to renew and release the entry. It becomes false when the entry
+  /// is handed over to another thread or scheduled for removal.
   std::atomic<bool> is_needed{true};
   /// Whether the lock should be restored after a restart or flush of the server. A reentrant
   /// acquire may enable this.
@@ -123,7 +125,7 @@ struct HeldEntry {
   /// is not yet known to be valid.
   std::atomic<bool> is_reclaiming{false};
   std::atomic<std::chrono::milliseconds> lease;
-  std::atomic<Clock::time_point> until;
+  std::atomic<Clock::time_point> until;  ///< when the lease expires
 
   mutable Mutex mutex{Mutex::entry};
   Record record MCL_GUARDED_BY(mutex);
@@ -132,11 +134,10 @@ struct HeldEntry {
   /// increment the entry's `count`.
   unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
-  /// Identifies the period between restarts or flushes of the server in which the entry was last
-  /// seen.
+  /// The server's cache generation when the entry was last seen in the record.
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
-  /// Identifies the memcached process that stored the entry before a restart or flush. It is set
-  /// when the lock is restored and cleared by the next renewal, and is 0 otherwise.
+  /// The incarnation of the server that stored the entry before it was reclaimed. A reclaim sets
+  /// it, and the next renewal resets it to 0.
   std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
   /// Whether the entry was written again after a restart or flush.
   bool was_rewritten_after_restart MCL_GUARDED_BY(mutex) = false;
@@ -144,8 +145,7 @@ struct HeldEntry {
   bool was_notified_of_waiter MCL_GUARDED_BY(mutex) = false;
 
  private:
-  /// Whether the lock was acquired so recently (under 5 ms ago) that a waiter's datagram might not
-  /// have reached us yet.
+  /// Whether the lock was acquired less than 5 ms ago.
   [[nodiscard]] bool was_just_acquired() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };

@@ -95,8 +95,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquire_sent_at(granted.confirmed ? granted.started : since),
       // Restoring a lock after a server restart is safe only if other clients cannot acquire it in
       // the meantime, which the restart guard ensures. A majority lock as a whole is always
-      // guarded, so its lock on each server may be restored even if that lock has the guard turned
-      // off.
+      // guarded, so a replica may be restored even if its own guard is turned off.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
@@ -127,10 +126,10 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  // If remove_entry() cannot tell who removed our entry, it reports a normal release, provided that
-  // the last argument shows no restart or flush of the server. But after our lease has expired, a
-  // waiter may have removed the entry. In that case pass an empty value, so that the lock is
-  // reported as lost.
+  // If our entry is gone and remove_entry() cannot tell who removed it, it reports `released` as
+  // long as the server is still in the cache generation that we pass. Once a provisional lease has
+  // expired, however, a waiter may have removed the entry. In that case pass an empty cache
+  // generation, so that the outcome is `lost`.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       should_remove_by_append ? RemoveBy::append : RemoveBy::deletion_first,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
@@ -185,9 +184,10 @@ bool HeldEntry::has_waiter() {
   return was_notified_of_waiter;
 }
 
-/// Returns whether we may assume that nobody is waiting unless a waiter has sent us a datagram. We
-/// assume so if the lock was held only briefly. Otherwise we must be able to receive datagrams, and
-/// the lock must be exclusive, because other holders of a shared lock send none.
+/// Returns whether we may take the absence of a waiter's datagram to mean that nobody is waiting.
+/// We always do so for a lock that was just acquired. Otherwise we must be able to receive
+/// datagrams, and the lock must be exclusive, because a client that joins as another holder sends
+/// none.
 bool HeldEntry::can_detect_waiters() const {
   if (was_just_acquired()) return true;
   if (lock->capacity != exclusive) return false;

@@ -29,9 +29,9 @@ bool HomeServers::needs_other_server(const VersionedMetadata& server_metadata) c
 bool HomeServers::is_server_pair_outdated(const VersionedMetadata& server_metadata) const {
   if (!first_server_ || !server_metadata.parsed || !server_metadata.parsed->confirmed) return false;
   const Placement placement = this->placement(*server_metadata.parsed);
-  // Another server list change has begun, and it moves the key away from this server. This server
-  // then no longer qualifies as the second server, because fencing tokens must come from the key's
-  // newest server.
+  // Another server list change has begun, and it moves the key away from this server. The second
+  // server of a pair issues the fencing token and must be the key's new server, which this one no
+  // longer is.
   if (placement.includes_this_server && placement.server_in_next_list != nullptr) return true;
   const auto is_unlocked_home_server = [&](const Server* server) {
     return server != nullptr && !first_server_->is(*server);

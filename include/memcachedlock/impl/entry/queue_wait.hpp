@@ -16,9 +16,9 @@
 
 namespace memcachedlock::detail {
 
-/// The state of one waiter in a lock's queue in memcached. It tracks until when other clients will
-/// not remove the waiter's entry. A waiter that is notified that it got the lock may use the lock
-/// without first contacting memcached, but never beyond that time.
+/// The state of one waiter in a lock's queue in memcached. It tracks the time before which other
+/// clients will not remove the waiter's entry. After a grant notification, the waiter may use the
+/// lock without first contacting memcached, but only until that time.
 ///
 /// Used by one thread at a time.
 class QueueWait {

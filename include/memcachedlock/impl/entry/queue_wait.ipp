@@ -11,8 +11,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. A
-// refresh grants more time so that a long wait needs few of them, since each costs a request.
+// The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. Each
+// refresh costs a request, so the second value is larger to keep refreshes rare during a long wait.
 constexpr milliseconds min_initial_entry_lifetime{2'000};
 constexpr milliseconds min_refreshed_entry_lifetime{10'000};
 
@@ -79,11 +79,11 @@ std::optional<QueueWait::UnconfirmedLease> QueueWait::lease_from_notification(
     return std::nullopt;
   UnconfirmedLease lease{
       last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
-  // Decide on which connections the notification's CAS id may be used, which are those opened
-  // before `sent_at`. CAS ids repeat after a restart, but a connection that has been open since
-  // before we joined the queue proves that there was none. If the record has other entries, which
-  // the notification omits, allow no connection at all, so that our partial copy can never
-  // overwrite the real record.
+  // CAS ids repeat after a restart, so the notification's CAS id is sent only on connections that
+  // were opened before `sent_at`. A connection that has been open since before we joined the queue
+  // proves that the server has not restarted. If the record has other entries, which the
+  // notification omits, choose a time that no connection precedes, so that our partial copy can
+  // never overwrite the real record.
   const auto sent_at = grant.alone ? enqueued_at_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;

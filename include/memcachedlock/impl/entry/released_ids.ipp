@@ -11,8 +11,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// The ring stores the full id as well as its hash, because a hash collision would otherwise remove
-/// another holder's entry.
+/// The ring stores the full id as well as its hash, because a hash collision would otherwise make
+/// an acquire remove the entry of a live holder.
 struct ReleasedId {
   std::array<char, 56> text;  // fits any id from next_acquisition_id()
   std::size_t size;

@@ -11,8 +11,8 @@
 
 namespace memcachedlock::detail {
 
-/// The maximum number of attempts for an operation that conflicts with concurrent changes to the
-/// record.
+/// The maximum number of attempts for an operation that must be retried when another client changes
+/// the record first.
 constexpr int max_tries = 64;
 /// The maximum number of attempts for an acquire or a release. It is higher than `max_tries`
 /// because a client can lose many races in a row on a hot key.

@@ -137,7 +137,8 @@ class EntryRemover {
 
   /// Returns the outcome for an entry that is no longer in the record. No waiter removes a holder
   /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
-  /// has most likely removed the entry. An eviction is indistinguishable from that.
+  /// has most likely removed the entry. An item that memcached has evicted looks the same, and is
+  /// then also reported as released.
   [[nodiscard]] Release outcome_for_missing_entry(const Snapshot& snapshot) const {
     return may_have_removed_entry_ && cache_generation_.seems_current_in(snapshot)
                ? Release::released
@@ -150,8 +151,8 @@ class EntryRemover {
   Record& record_;  // the record as last read; `cas_` is its CAS id
   Cas cas_;
   const CacheGeneration& cache_generation_;
-  bool may_have_removed_entry_ =
-      false;  // a request with an unknown result may have removed the entry
+  // Whether one of our requests had an unknown result, and so may have removed the entry.
+  bool may_have_removed_entry_ = false;
 };
 
 }  // namespace

@@ -10,9 +10,9 @@
 
 namespace memcachedlock::detail {
 
-/// The memcached keys of the markers, without the client's prefix. They record, in this order, that
-/// the server has granted a lock, the longest lease that may predate a restart or flush, and a time
-/// at which the server's metadata was still tentative.
+/// The memcached keys of the markers, without the client's prefix. `^granted` records that the
+/// server has granted a lock. `^earlier` stores the longest lease that may predate a restart or
+/// flush. `^doubt` stores a time at which the server's metadata was still unconfirmed.
 constexpr std::string_view granted_marker_name = "^granted";
 constexpr std::string_view earlier_marker_name = "^earlier";
 constexpr std::string_view unconfirmed_marker_name = "^doubt";
@@ -29,7 +29,7 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 /// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. In
 /// `^earlier`, these are the id of the server's metadata and a lease duration in milliseconds. In
 /// `^doubt`, they are the metadata's CAS id and a server time at which that metadata was still
-/// tentative.
+/// unconfirmed.
 struct MarkerValue {
   std::uint64_t subject = 0;  ///< The id or CAS id of the metadata that the marker refers to.
   std::uint64_t number = 0;

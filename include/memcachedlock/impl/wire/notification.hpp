@@ -23,7 +23,7 @@ struct GrantNotice {
 
 /// The datagram that delivers a GrantNotice to the waiter with this acquisition id. It consists of
 /// these space-separated fields: `mcl-grant1`, the acquisition id, and then the notice's
-/// `metadata_id`, `metadata_cas`, `cas`, the word `alone` or `alone_or_others`, and `record`.
+/// `metadata_id`, `metadata_cas`, `cas`, the word `alone` or `others`, and `record`.
 struct GrantMessage {
   /// The maximum datagram size in bytes, chosen to avoid IP fragmentation.
   static constexpr std::size_t max_size = 1'200;

@@ -22,8 +22,8 @@ bool constant_time_equals(std::string_view one, std::string_view other) {
   return differing_bits == 0;
 }
 
-/// Returns the text after the heading, or an empty view unless that text begins with an acquisition
-/// id of `process_secret`.
+/// Returns the part of `text` after `message_prefix`. Returns an empty view unless that part begins
+/// with `process_secret`, as every acquisition id of this process does.
 std::string_view authenticated_payload(std::string_view text, std::string_view message_prefix,
                                        std::string_view process_secret) {
   if (text.size() > GrantMessage::max_size ||

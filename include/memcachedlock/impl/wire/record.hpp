@@ -17,9 +17,9 @@
 // time, the field EXPIRY, at which memcached drops all entries. An op can postpone an END, but only
 // a rewrite can postpone EXPIRY.
 //
-// A waiter that is granted the lock confirms the grant: it writes to its entry to show that
-// it got the lock. A named owner is an owner that several processes share, and its members are the
-// entries of those processes. PROTOCOL.md, "The record", describes the full format.
+// A waiter that is granted the lock confirms the grant by writing to its entry. A named owner is an
+// owner that several processes share, and its members are the entries of those processes.
+// PROTOCOL.md, "The record", describes the full format.
 #pragma once
 
 #include <algorithm>
@@ -63,7 +63,7 @@ constexpr std::size_t max_record_entries = 1'000;
   return capacity == unlimited ? 0 : static_cast<int>(capacity);
 }
 
-/// The character that marks an entry as belonging to a MajorityLock. It follows the thread in
+/// The character that marks an entry as belonging to a MajorityLock. It follows the THREAD field of
 /// Entry::who, as in `OWNER@HOST:PID:THREAD!`.
 constexpr char majority_flag = '!';
 
@@ -154,7 +154,7 @@ using Entry = BasicEntry<std::string>;
 ///   mcl2 EXPIRY OP [OP ...]
 ///   ?ENTRY            joins: holds the lock if compatible with all earlier entries, else waits
 ///   +ENTRY            a holder in a new or compacted log; END is when its lease expires
-///   *ENTRY            a waiter or an unacknowledged holder in a compacted log
+///   *ENTRY            a waiter or an unconfirmed holder in a compacted log
 ///   =ID:END           renews the entry's lease or wait
 ///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
 ///   -ID               releases the lock or leaves the queue
@@ -236,7 +236,7 @@ struct Record {
   [[nodiscard]] std::size_t obsolete_ops_allowed() const {
     return std::max(min_compaction_threshold, entries.size() / 2);
   }
-  /// Returns whether the next client that is able to write should compact the log.
+  /// Returns whether the log has so many obsolete operations that a client should compact it.
   [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }
   void remove(std::string_view acquisition_id);
 };

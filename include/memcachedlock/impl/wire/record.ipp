@@ -14,7 +14,8 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::string_view record_format_tag = "mcl2";
-// Bounds the cost of finding an entry, because any application could have written the item.
+// A record with more entries is rejected. Any application could have written the item, and the
+// limit bounds the cost of searching it for an entry.
 constexpr std::size_t max_parsed_entries = 2'000;
 // Limits the time spent on parsing, which is the number of log operations times the number of
 // entries, because each operation searches the entries. A limit on the operations alone would
@@ -404,7 +405,7 @@ bool LogReplayer::set_fencing_token(std::string_view text) {
   return true;
 }
 
-/// Parses a record. Calls `on_leave(replay, id)` before applying each operation that releases the
+/// Parses a record. Calls `on_leave(replayer, id)` before applying each operation that releases the
 /// lock or leaves the queue.
 template <class OnLeave>
 std::optional<Record> parse_with_leave_callback(std::string_view text, const OnLeave& on_leave) {

@@ -34,9 +34,8 @@ struct ServerMetadata {
   /// server that was added by a server list change, because such a server does not have to wait for
   /// leases from before a restart to expire.
   std::int64_t created_at = 0;
-  /// False while newly created metadata is tentative, which means that it has not yet been checked
-  /// against the other servers. Until then, clients acquire no locks at this server. It is encoded
-  /// as a `?` before the list.
+  /// False until newly created metadata has been checked against the other servers. Until then,
+  /// clients acquire no locks at this server. It is encoded as a `?` before the list.
   bool confirmed = true;
   /// The server list. During a server list change, this is the old list.
   StoredServerList list = {};
