@@ -101,8 +101,9 @@ class RecoveryProbe final : public Scheduler::Task {
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const auto cluster = cluster_.lock();
+    if (!cluster) return std::nullopt;
     CircuitBreaker& breaker = server_.breaker();
-    if (!cluster || !breaker.is_open()) return std::nullopt;
+    if (!breaker.is_open()) return std::nullopt;
 
     const auto began = Clock::now();
     if (began >= breaker.next_probe_at()) {
