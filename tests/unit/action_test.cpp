@@ -14,7 +14,7 @@ TEST(NextWrites, JoinTheQueueOnce) {
   EXPECT_EQ(next_action(at), Action::enqueue);
   at.position = 3;
   EXPECT_EQ(next_action(at), Action::nothing);
-  at.needs_refresh = true;
+  at.must_refresh_wait = true;
   EXPECT_EQ(next_action(at), Action::refresh_wait);
 }
 
@@ -23,7 +23,7 @@ TEST(NextWrites, LeaveNothingOfOneThatDoesNotWait) {
   EXPECT_EQ(next_action(at), Action::nothing);
   at.position = 0;
   EXPECT_EQ(next_action(at), Action::dequeue);
-  at.needs_refresh = true;
+  at.must_refresh_wait = true;
   EXPECT_EQ(next_action(at), Action::dequeue);
 }
 

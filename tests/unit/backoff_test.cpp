@@ -46,7 +46,7 @@ TEST(Backoffs, WithoutAHoldTimeBeginAsShortAsARoundTrip) {
 
 TEST(Backoffs, BehindAHolderOfThisProcessAreTheInterval) {
   Contention local = polled();
-  local.local = true;
+  local.is_holder_local = true;
   EXPECT_EQ(Backoff({.interval = 1s}).after(local, Clock::now()), 1s);
   const auto now = Clock::now();
   local.latest_poll_time = now + 200ms;  // the holder may be dead after its lease

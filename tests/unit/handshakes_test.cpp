@@ -37,11 +37,11 @@ TEST(Handshakes, PauseForARandomAndGrowingTime) {
   std::set<std::chrono::milliseconds> pauses;
   for (int count = 0; count < 100; ++count) pauses.insert(next_pause());
   EXPECT_GT(pauses.size(), 10U);
-  EXPECT_GT(*pauses.rbegin(), HandshakeThrottle::max_backoff_cap / 2);
-  EXPECT_LE(*pauses.rbegin(), HandshakeThrottle::max_backoff_cap);
+  EXPECT_GT(*pauses.rbegin(), HandshakeThrottle::max_backoff_window / 2);
+  EXPECT_LE(*pauses.rbegin(), HandshakeThrottle::max_backoff_window);
   all.note_success({}, {});
   EXPECT_TRUE(all.try_begin(Priority::normal, {}));
-  EXPECT_LE(next_pause(), HandshakeThrottle::initial_max_backoff);
+  EXPECT_LE(next_pause(), HandshakeThrottle::initial_backoff_window);
 }
 
 TEST(Handshakes, ThatAreOptionalLeaveTimeToOtherClients) {

@@ -15,7 +15,7 @@ GrantNotice some() {
           .cas = 7,
           .metadata_id = 8,
           .metadata_cas = 9,
-          .alone = false};
+          .is_only_entry = false};
 }
 
 TEST(GrantMessages, AreReadAsTheyWereWritten) {
@@ -27,7 +27,7 @@ TEST(GrantMessages, AreReadAsTheyWereWritten) {
   EXPECT_EQ(message->grant.cas, 7U);
   EXPECT_EQ(message->grant.metadata_id, 8U);
   EXPECT_EQ(message->grant.metadata_cas, 9U);
-  EXPECT_FALSE(message->grant.alone);
+  EXPECT_FALSE(message->grant.is_only_entry);
   EXPECT_TRUE(message->grant.by_datagram);
   EXPECT_EQ(message->grant.record, some().record);
 }

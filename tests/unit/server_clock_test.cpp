@@ -106,19 +106,20 @@ TEST(ServerClocks, LaterStartsHaveHigherNumbers) {
 TEST(ServerClocks, TellTwoStartsWithinASecondApart) {
   ClockReading first = reading(long_ago, Clock::now(), 0);
   first.pid = 1;
-  first.wall = std::chrono::system_clock::time_point(std::chrono::seconds(long_ago)) + 200ms;
+  first.wall_received_at =
+      std::chrono::system_clock::time_point(std::chrono::seconds(long_ago)) + 200ms;
   ClockReading second = first;
-  second.wall += 300ms;
-  EXPECT_LT(first.time_based_epoch(), second.time_based_epoch());
+  second.wall_received_at += 300ms;
+  EXPECT_LT(first.time_based_fencing_epoch(), second.time_based_fencing_epoch());
   second = first;
   second.pid = 2;
-  second.wall -= 100ms;  // the wall clock of another host
-  EXPECT_LT(first.time_based_epoch(), second.time_based_epoch());
+  second.wall_received_at -= 100ms;  // the wall clock of another host
+  EXPECT_LT(first.time_based_fencing_epoch(), second.time_based_fencing_epoch());
   ClockReading next = first;
   ++next.time;
   first.pid = (1 << 22) - 1;
-  first.wall += std::chrono::hours(1);
-  EXPECT_LT(first.time_based_epoch(), next.time_based_epoch());
+  first.wall_received_at += std::chrono::hours(1);
+  EXPECT_LT(first.time_based_fencing_epoch(), next.time_based_fencing_epoch());
 }
 
 }  // namespace

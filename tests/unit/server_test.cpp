@@ -43,9 +43,10 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   memcached.stop();
   memcached.start();
   Server other(address, options);
-  EXPECT_TRUE(write_granted_marker(
-      writer, "key",
-      {.cache_generation = {read_metadata(other, "key").incarnation, 7}, .needs_marker = true}));
+  EXPECT_TRUE(
+      write_granted_marker(writer, "key",
+                           {.cache_generation = {read_metadata(other, "key").incarnation, 7},
+                            .needs_granted_marker = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

@@ -34,7 +34,7 @@ void Server::start() {
       .pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
       .time = host_.clock.since_1970() / 1s,
       .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
-      .age = store_ == nullptr && !options_.is_new ? 60 : 0});
+      .initial_uptime = store_ == nullptr && !options_.is_new ? 60 : 0});
   const auto listener = std::make_shared<TcpSocket>(host_);
   const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
   if (listener->bind(local) != 0) fail("{} is in use", address());

@@ -60,7 +60,7 @@ class JointAcquire {
                               Contender::CompactionDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread of this process has passed
   /// the lock directly to this acquire (`handed_over`), accepts that lock instead (see
-  /// Contender::receive()).
+  /// Contender::accept_hand_over()).
   Result try_acquire(Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over);
 
   /// Returns the lock, routed to the server at which the key is acquired first.

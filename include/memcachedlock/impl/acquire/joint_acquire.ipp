@@ -63,7 +63,7 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_p
     // the unreachable server.
     Cluster& cluster = *lock_->cluster;
     const bool has_server_list_changed =
-        cluster.refresh_membership(server(), lock_->key) || !lock_.is_server_list_unchanged();
+        cluster.check_for_list_change(server(), lock_->key) || !lock_.is_server_list_unchanged();
     if (!has_server_list_changed && cluster.membership().is_assigned_server(server(), lock_->key))
       throw;
 
@@ -96,8 +96,9 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
   // release the handed-over lock.
   Contender& first = contender();
   if (lock_->options.renew && !first.has_prefetch_failed()) prepare_renewal(lock_);
-  return handle_first_server_result(handed_over != nullptr ? first.receive(handed_over->take())
-                                                           : first.try_acquire(join_policy));
+  return handle_first_server_result(handed_over != nullptr
+                                        ? first.accept_hand_over(handed_over->take())
+                                        : first.try_acquire(join_policy));
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(

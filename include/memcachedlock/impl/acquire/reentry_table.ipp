@@ -82,11 +82,11 @@ ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerI
   const auto found = table_shard.leases.find(table_key);
   if (found == table_shard.leases.end()) return {};
   const std::shared_ptr<KeyLease>& lease = found->second;
-  if (lease->reentry.is_resuming) return {.is_busy = true};
+  if (lease->reentry.is_resuming_reservation) return {.is_busy = true};
   if (lease->reentry.hold_count == 0) {
     if (lease->state() != KeyLease::State::reserved) return {};
     lease->reentry.hold_count = 1;
-    lease->reentry.is_resuming = true;
+    lease->reentry.is_resuming_reservation = true;
     return {.lease = lease, .is_reserved = true};
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
@@ -101,7 +101,7 @@ void ReentryTable::abort_resume(const OwnerId& owner, const std::shared_ptr<KeyL
   Shard& table_shard = shard(table_key);
   DisplacedReservation displaced_reservation;
   const MutexLock lock(table_shard.mutex);
-  lease->reentry.is_resuming = false;
+  lease->reentry.is_resuming_reservation = false;
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return;
   const auto found = table_shard.leases.find(table_key);
@@ -140,7 +140,7 @@ bool ReentryTable::is_unused_and_unregistered(const OwnerId& owner,
   const MutexLock lock(table_shard.mutex);
   const auto found = table_shard.leases.find(table_key);
   const bool is_in_table = found != table_shard.leases.end() && found->second == lease;
-  return !is_in_table && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming;
+  return !is_in_table && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming_reservation;
 }
 
 std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
@@ -156,7 +156,7 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
     found = table_shard.leases.emplace(std::move(stored_key), nullptr).first;
   }
   std::shared_ptr<KeyLease>& table_slot = found->second;
-  if (std::exchange(lease->reentry.is_resuming, false)) {
+  if (std::exchange(lease->reentry.is_resuming_reservation, false)) {
     // The lease is a resumed reservation, for which enter() has already incremented the hold count.
     // Do not reset the count, because other threads of the owner may have reentered the lease
     // since.

@@ -112,7 +112,7 @@ class SingleAcquire final : public KeyAcquire {
   // its deadline.
   bool has_sent_request_ = false;
   // The error of the last attempt, while the acquire is retrying through an outage.
-  std::exception_ptr outage_;
+  std::exception_ptr outage_error_;
   // When to poll memcached next. Unused while the acquire is in the local queue, which keeps its
   // own poll time.
   Clock::time_point poll_at_{};

@@ -70,7 +70,7 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
     // NOLINTEND(*-use-after-move)
     if (lease) lease->remove_now();
     const auto* const thread_error = dynamic_cast<const std::system_error*>(&error);
-    if (thread_error != nullptr) raise_no_thread(lock, *thread_error);
+    if (thread_error != nullptr) raise_no_renewal_thread(lock, *thread_error);
     throw;
   }
 }
@@ -173,7 +173,7 @@ bool SingleAcquire::prepare_attempt() {
 SingleAcquire::NextAction SingleAcquire::attempt(HandedOverLock* handed_over) {
   try {
     const NextAction action = try_acquire(handed_over);
-    outage_ = nullptr;
+    outage_error_ = nullptr;
     return action;
   } catch (const Error& error) {
     return handle_error(error);
@@ -249,7 +249,7 @@ bool SingleAcquire::uses_local_queue() const {
 }
 
 bool SingleAcquire::join_local_queue_if_contended() {
-  const bool may_join_local_queue = !waiter_ && uses_local_queue() && !outage_;
+  const bool may_join_local_queue = !waiter_ && uses_local_queue() && !outage_error_;
   if (!may_join_local_queue || !should_join_local_queue(spec(), wait())) return false;
 
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
@@ -266,7 +266,7 @@ Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
   const bool may_queue_in_memcached = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue_in_memcached ? wait().deadline.value_or(Clock::time_point::max())
                                           : Contender::do_not_queue,
-          .in_local_queue = uses_local_queue()};
+          .is_in_local_queue = uses_local_queue()};
 }
 
 SingleAcquire::NextAction SingleAcquire::back_off(const Contention& contention) {
@@ -353,7 +353,7 @@ SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
   Event event;
   event.kind = server_lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
-  if (!outage_ || !spec().retries(error)) routed_lock().notify(event);
+  if (!outage_error_ || !spec().retries(error)) routed_lock().notify(event);
   if (spec().retries(error)) return retry_later(error);
 
   // OnUnavailable::proceed covers outages only. A server list mismatch is a configuration error, so
@@ -374,7 +374,7 @@ SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
 /// server responds again, unless it already has a place in the queue in memcached.
 SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
   if (!wait().has_deadline_passed()) warn_of_outage(error);
-  outage_ = std::current_exception();
+  outage_error_ = std::current_exception();
   wait().has_waited_for_server = true;
 
   queue_entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
@@ -397,9 +397,9 @@ void SingleAcquire::end_as_cancelled() {
 }
 
 void SingleAcquire::end_as_timed_out() {
-  if (outage_) {
+  if (outage_error_) {
     notify_given_up(GiveUp::unavailable);
-    std::rethrow_exception(outage_);
+    std::rethrow_exception(outage_error_);
   }
   joint_acquire_.release_at_first_server();
   joint_acquire_.shorten_unconfirmed_grants();
@@ -408,7 +408,7 @@ void SingleAcquire::end_as_timed_out() {
 
 SingleAcquire::~SingleAcquire() {
   (void)detect_fork();
-  if (outage_) SingleAcquire::abandon();
+  if (outage_error_) SingleAcquire::abandon();
   joint_acquire_.release_at_first_server();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
@@ -439,9 +439,9 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
       result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
-  if (entries_to_remove.unused_entry)
-    schedule_removal(entries_to_remove.unused_entry->lock,
-                     entries_to_remove.unused_entry->acquisition_id, WasStored::yes);
+  if (entries_to_remove.unused_handed_over_lock)
+    schedule_removal(entries_to_remove.unused_handed_over_lock->lock,
+                     entries_to_remove.unused_handed_over_lock->acquisition_id, WasStored::yes);
   return std::move(entries_to_remove.queue_entry);
 }
 

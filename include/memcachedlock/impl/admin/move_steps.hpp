@@ -61,7 +61,7 @@ class MoveSteps {
   const std::stop_token stop_;
   // The minimum fencing epoch for keys that move in this change (ServerMetadata::floor). Until
   // begin() chooses it, this is the highest fencing epoch or floor that any server stores.
-  std::uint64_t floor_;
+  std::uint64_t fencing_floor_;
   std::chrono::milliseconds longest_lease_;
   // The metadata id of each server at the end of begin().
   std::map<const Server*, std::uint64_t> metadata_ids_after_begin_;

@@ -64,14 +64,14 @@ MoveSteps::MoveSteps(ClusterView& cluster_view, const MoveState& state, const Ro
       old_list_(state.old_list),
       new_list_(new_list),
       stop_(std::move(stop)),
-      floor_(state.highest_fencing_epoch),
+      fencing_floor_(state.highest_fencing_epoch),
       longest_lease_(state.longest_lease) {}
 
 bool MoveSteps::begin() {
   assert(old_list_ != nullptr);
   const std::vector<ServerView*> views = servers_in_write_order(old_list_);
   longest_lease_ = longest_lease_of(views);
-  floor_ = compute_fencing_floor(views);
+  fencing_floor_ = compute_fencing_floor(views);
 
   // If another coordinator has already written both lists to all servers, keep its fencing floor.
   // That coordinator may still be waiting for old leases to expire, and a changed floor would make
@@ -84,13 +84,13 @@ bool MoveSteps::begin() {
         return stored_fencing_floor(view) == existing_floor;
       });
   if (has_change_begun && !added_server_has_restart_guard(views)) {
-    floor_ = existing_floor;
+    fencing_floor_ = existing_floor;
   } else {
     // Raise the fencing epochs before writing the lists. A client that recreates a restarted
     // server's metadata uses the highest epoch of the other servers plus 2. With all epochs raised
     // to one below the floor, that client's epoch is above the floor even if no server stores the
     // floor yet.
-    if (!raise_fencing_epochs(views, floor_ - 1) || !write_both_lists(views)) return false;
+    if (!raise_fencing_epochs(views, fencing_floor_ - 1) || !write_both_lists(views)) return false;
     if (added_server_has_restart_guard(views)) return false;  // The next begin() removes it.
   }
 
@@ -117,9 +117,9 @@ bool MoveSteps::are_both_lists_intact() {
 }
 
 /// Removed servers also get the new list, so that they reject clients that still use the old one.
-/// If this run resumes an interrupted change and has skipped begin(), `floor_` is the highest
-/// fencing epoch or floor on any server, so it is at least the floor that the interrupted run
-/// chose.
+/// If this run resumes an interrupted change and has skipped begin(), `fencing_floor_` is the
+/// highest fencing epoch or floor on any server, so it is at least the floor that the interrupted
+/// run chose.
 bool MoveSteps::finish() {
   const auto has_new_list = [&](const ServerView& view) {
     return view.stores_only_list(new_list_) && view.metadata()->confirmed;
@@ -128,7 +128,7 @@ bool MoveSteps::finish() {
   for (ServerView* view : views) {
     throw_if_stopped(stop_);
     if (has_new_list(*view)) continue;
-    write_new_list(*view, floor_);
+    write_new_list(*view, fencing_floor_);
     if (!has_new_list(*view)) return false;
   }
   share_highest_fencing_epoch(views);
@@ -149,7 +149,7 @@ bool MoveSteps::revert() {
     // the caller reads all servers again and determines the cause.
     if (view->metadata() != nullptr && !view->metadata()->next) return false;
     // Use a fencing epoch above all tokens that were issued during the change.
-    write_new_list(*view, std::min(floor_ + 1, ServerMetadata::max_fencing_epoch));
+    write_new_list(*view, std::min(fencing_floor_ + 1, ServerMetadata::max_fencing_epoch));
     if (!view->stores_only_list(new_list_)) return false;
   }
   share_highest_fencing_epoch(views);
@@ -235,15 +235,16 @@ bool MoveSteps::raise_fencing_epochs(const std::vector<ServerView*>& views,
 /// when this coordinator has recreated a server's metadata. If that server is restarted again, its
 /// next epoch is derived from the other servers, and must be higher still.
 void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& views) const {
-  std::uint64_t highest = 0;
+  std::uint64_t highest_epoch = 0;
   for (const ServerView* view : views) {
-    if (view->metadata() != nullptr) highest = std::max(highest, view->metadata()->fencing_epoch);
+    if (view->metadata() != nullptr)
+      highest_epoch = std::max(highest_epoch, view->metadata()->fencing_epoch);
   }
 
   // A round fails only if another client wrote concurrently.
   constexpr int max_rounds = 16;
-  for (int round = 0; highest > floor_ && round < max_rounds; ++round) {
-    if (raise_fencing_epochs(views, highest)) return;
+  for (int round = 0; highest_epoch > fencing_floor_ && round < max_rounds; ++round) {
+    if (raise_fencing_epochs(views, highest_epoch)) return;
   }
 }
 
@@ -270,14 +271,14 @@ bool MoveSteps::write_both_lists(const std::vector<ServerView*>& views) const {
 
     view.write([&](const ClockReading& reading, std::int64_t created_at) {
       ServerMetadata metadata = existing_or_new_metadata(view, reading, created_at);
-      if (is_never_used) metadata.fencing_epoch = floor_;
+      if (is_never_used) metadata.fencing_epoch = fencing_floor_;
       // A creation time of 0 disables the restart guard, except for clients that used this server
       // before its last restart or flush.
       if (needs_no_restart_guard) metadata.created_at = 0;
       metadata.confirmed = true;
       metadata.list = cluster_view_.list_with_self_marked(*old_list_, view);
       metadata.next = cluster_view_.list_with_self_marked(new_list_, view);
-      metadata.floor = floor_;
+      metadata.floor = fencing_floor_;
       return std::optional(metadata);
     });
     if (!has_both_lists(view)) return false;
@@ -304,7 +305,7 @@ bool MoveSteps::added_server_has_restart_guard(const std::vector<ServerView*>& v
 /// Returns whether the server stores both lists and the fencing floor of this change.
 bool MoveSteps::has_both_lists(const ServerView& view) const {
   const ServerMetadata* const metadata = view.metadata();
-  return metadata != nullptr && metadata->next && metadata->floor == floor_ &&
+  return metadata != nullptr && metadata->next && metadata->floor == fencing_floor_ &&
          metadata->next->text == new_list_.text() && metadata->list.text == old_list_->text();
 }
 
@@ -326,7 +327,8 @@ ServerMetadata MoveSteps::existing_or_new_metadata(const ServerView& view,
                                                    const ClockReading& reading,
                                                    std::int64_t created_at) const {
   if (view.metadata() != nullptr) return *view.metadata();
-  return view.server->restart_tracker().make_metadata(longest_lease_, reading, created_at, floor_);
+  return view.server->restart_tracker().make_metadata(longest_lease_, reading, created_at,
+                                                      fencing_floor_);
 }
 
 void write_initial_list(ClusterView& cluster_view, const Routing& new_list,

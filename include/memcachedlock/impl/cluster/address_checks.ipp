@@ -133,7 +133,7 @@ bool block_grants_and_check_expired(Server& server, VersionedMetadata stored_met
     if (!written_metadata || !written_metadata->parsed || *written_metadata->parsed != metadata)
       return false;
     stored_metadata = *written_metadata;
-  } else if (marker && marker->subject == stored_metadata.cas.id) {
+  } else if (marker && marker->metadata_id_or_cas == stored_metadata.cas.id) {
     // Wait at least for the confirmation grace, because a waiter that is notified of its grant may
     // hold the lock for that long without contacting the server.
     constexpr std::chrono::milliseconds max_confirmation_grace{2'000};

@@ -209,7 +209,8 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease,
   // server without compare-and-swap (CAS id 0), which is about to be rejected.
   const bool did_create_metadata = id != 0 && metadata_id_of(snapshot.metadata) == id;
   if (did_create_metadata && snapshot.metadata->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, max_lease_before_restart, MarkerWriterRole::creator);
+    write_earlier_lease_marker(server, key.text(), id, max_lease_before_restart,
+                               MarkerWriterRole::creator);
   return snapshot;
 }
 
@@ -282,7 +283,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       // If the metadata has survived a flush, other metadata with a higher fencing epoch may have
       // been in use since. An epoch based on the current time is at least as high.
       if (RestartTracker::predates_last_flush(metadata, reading.flushes))
-        highest_epoch = std::max(highest_epoch, reading.time_based_epoch());
+        highest_epoch = std::max(highest_epoch, reading.time_based_fencing_epoch());
       assert(highest_epoch >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
       metadata.fencing_epoch = highest_epoch;
       return std::optional(metadata);
@@ -306,14 +307,14 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
       key.text(), unresponsive_server.name());
 }
 
-/// Recreates the metadata of the server `here` with the list that the other servers store, as
-/// summarized in `first`. The client's own list cannot be used, because it may predate a server
+/// Recreates the metadata of the server `target` with the list that the other servers store, as
+/// summarized in `survey`. The client's own list cannot be used, because it may predate a server
 /// list change. The new metadata is unconfirmed, so the server grants no locks yet. `incarnation`
 /// is the server's incarnation as read before that survey, and is used to detect another restart.
-Snapshot restore_metadata(Server& here, const PeerSurvey& first, std::uint64_t incarnation,
+Snapshot restore_metadata(Server& target, const PeerSurvey& survey, std::uint64_t incarnation,
                           const Key& key, milliseconds lease) {
   const auto set_lists = [&](ServerMetadata& metadata, const ClockReading& reading) {
-    copy_lists(metadata, first, here);
+    copy_lists(metadata, survey, target);
     // During a server list change there are two lists, but the format of unconfirmed metadata has
     // room for only one. confirm_metadata() adds the new list later.
     metadata.next.reset();
@@ -322,14 +323,14 @@ Snapshot restore_metadata(Server& here, const PeerSurvey& first, std::uint64_t i
     // restart, it may already have issued tokens with the fencing epoch that was just chosen.
     return reading.incarnation() == incarnation;
   };
-  return add_metadata(here, key, lease, first.longest_lease, first.highest_epoch, set_lists);
+  return add_metadata(target, key, lease, survey.longest_lease, survey.highest_epoch, set_lists);
 }
 
 /// Copies the other servers' lists into the metadata of `target` and marks it as confirmed, so that
-/// the server can grant locks. `second` summarizes the other servers, and must have been read after
+/// the server can grant locks. `survey` summarizes the other servers, and must have been read after
 /// `stored_metadata`, the current metadata of `target`.
 void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
-                      VersionedMetadata stored_metadata, const PeerSurvey& second, const Key& key,
+                      VersionedMetadata stored_metadata, const PeerSurvey& survey, const Key& key,
                       milliseconds lease) {
   assert(stored_metadata.parsed && !stored_metadata.parsed->confirmed);
   ServerMetadata metadata = *stored_metadata.parsed;
@@ -340,20 +341,20 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& target,
   // they start using it immediately and may then restart. An equal epoch is left alone, because it
   // means that a concurrent client is already copying this server's epoch to the others, and a
   // higher one would have to be copied again (PROTOCOL.md, "Rules of fencing tokens").
-  if (metadata.fencing_epoch < second.highest_epoch) {
+  if (metadata.fencing_epoch < survey.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
-    metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
+    metadata.fencing_epoch = std::min(survey.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
     const auto written =
         replace_metadata(target, key.text(), metadata, stored_metadata.cas).metadata;
     const bool is_stored = written && written->parsed && *written->parsed == metadata;
     if (!is_stored) return;
     stored_metadata = *written;
   }
-  share_fencing_epoch(second, metadata.fencing_epoch, key);
+  share_fencing_epoch(survey, metadata.fencing_epoch, key);
 
-  copy_lists(metadata, second, target);
+  copy_lists(metadata, survey, target);
   metadata.confirmed = true;
-  metadata.max_lease = std::max({metadata.max_lease, lease, second.longest_lease});
+  metadata.max_lease = std::max({metadata.max_lease, lease, survey.longest_lease});
   (void)replace_metadata(target, key.text(), metadata, stored_metadata.cas);
 }
 

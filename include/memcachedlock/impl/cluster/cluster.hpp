@@ -87,7 +87,7 @@ class Cluster {
   /// once per second, whether the server list has changed, and returns true if so. Throws
   /// ServersDiffer if they store a conflicting list, so that a misconfigured client does not report
   /// an outage. Calls between two checks throw the cached error.
-  bool refresh_membership(const Server& unresponsive, const Key& key);
+  bool check_for_list_change(const Server& unresponsive, const Key& key);
 
   /// Returns the object that tracks which server lists this client uses. The three functions below
   /// forward to it.
@@ -95,9 +95,9 @@ class Cluster {
   [[nodiscard]] const Membership& membership() const noexcept {
     return membership_tracker_.membership();
   }
-  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& server,
-                              const Membership& membership) const {
-    return membership_tracker_.precedes(list, server, membership);
+  [[nodiscard]] bool is_old_list_of_last_change(const StoredServerList& list, const Server& server,
+                                                const Membership& membership) const {
+    return membership_tracker_.is_old_list_of_last_change(list, server, membership);
   }
   void report_list_change(const Server& server) { membership_tracker_.report_list_change(server); }
 

@@ -94,7 +94,7 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
                                                                   const Snapshot& snapshot,
                                                                   milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
-  const bool has_read_metadata = snapshot.metadata || snapshot.includes_metadata;
+  const bool has_read_metadata = snapshot.metadata || snapshot.was_metadata_requested;
   Snapshot latest_snapshot = has_read_metadata ? snapshot : read_metadata(server, key.text());
 
   // Each iteration either accepts the metadata, or corrects one thing and reads it again. The limit
@@ -133,8 +133,8 @@ std::shared_ptr<const ServerMetadata> Cluster::reconcile_metadata(Server& server
     // A server list change lets old locks expire by waiting for the longest lease that the metadata
     // records. A longer lease must therefore be recorded on all servers before it is used
     // (PROTOCOL.md, "Rules of server list changes").
-    const auto corrected_metadata = tracker.corrected(*metadata, latest_snapshot.metadata->cas.id,
-                                                      lease, latest_snapshot.incarnation);
+    const auto corrected_metadata = tracker.corrected_metadata(
+        *metadata, latest_snapshot.metadata->cas.id, lease, latest_snapshot.incarnation);
     if (corrected_metadata && corrected_metadata->max_lease > metadata->max_lease) {
       raise_longest_lease(membership_tracker_, server, key, corrected_metadata->max_lease,
                           lease > metadata->max_lease);
@@ -193,8 +193,8 @@ std::optional<milliseconds> Cluster::update_restart_tracker(Server& server, cons
     check_addresses(membership_tracker_, server, key);
     if (const milliseconds max_lease_before_restart = tracker.longest_lease();
         max_lease_before_restart.count() > 0)
-      note_earlier_lease(server, key.text(), metadata.id, max_lease_before_restart,
-                         MarkerWriterRole::other_client);
+      write_earlier_lease_marker(server, key.text(), metadata.id, max_lease_before_restart,
+                                 MarkerWriterRole::other_client);
     record_in_tracker();
   };
 
@@ -235,7 +235,7 @@ Admission Cluster::apply_restart_guard(Server& server, const Key& key, milliseco
   // marker `PREFIX^earlier` records the longest lease that was actually in use before the restart,
   // which may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
-  const auto max_lease_before_restart = earlier_lease(server, key.text(), id);
+  const auto max_lease_before_restart = read_earlier_lease_marker(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), max_lease_before_restart)
                             : admission;
 }
@@ -279,7 +279,7 @@ void Cluster::check(Server& server, const std::optional<VersionedMetadata>& stor
   report_list_change(server);
 }
 
-bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
+bool Cluster::check_for_list_change(const Server& unresponsive, const Key& key) {
   membership_tracker_.mismatch_cache().raise_if_recent(unresponsive, key.text());
 
   // During an outage every acquire gets here, so query the other servers at most once per second.

@@ -89,8 +89,8 @@ class MembershipTracker {
   const Routing& routing_of(const StoredServerList& list, const Server& server, const Key& key);
   /// Returns whether the last server list change that this client saw went from `list` to the
   /// current list of `membership`.
-  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& server,
-                              const Membership& membership) const;
+  [[nodiscard]] bool is_old_list_of_last_change(const StoredServerList& list, const Server& server,
+                                                const Membership& membership) const;
   /// Reports a completed server list change to the observer, once. The caller must not hold a
   /// mutex.
   void report_list_change(const Server& server);

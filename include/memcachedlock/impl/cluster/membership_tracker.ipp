@@ -81,8 +81,9 @@ const Routing& MembershipTracker::routing_of(const StoredServerList& list, const
   raise_unrecognized_metadata(server, list.text, key);
 }
 
-bool MembershipTracker::precedes(const StoredServerList& list, const Server& server,
-                                 const Membership& membership) const {
+bool MembershipTracker::is_old_list_of_last_change(const StoredServerList& list,
+                                                   const Server& server,
+                                                   const Membership& membership) const {
   const Membership* const last_change = last_list_change_.load();
   return last_change != nullptr && last_change->next == membership.list &&
          matches_list(last_change->list, list, server);
@@ -168,7 +169,7 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
   if (was_modified_without_reset) return {&routing_of(metadata.list, server, key), nullptr};
   if (matches_list(configured_new_list_, metadata.list, server))
     return {configured_new_list_, nullptr};
-  if (is_repointed_hostname_marker(metadata)) {
+  if (is_placeholder_metadata(metadata)) {
     raise_servers_differ(
         server, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "

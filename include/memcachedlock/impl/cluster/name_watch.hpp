@@ -28,6 +28,6 @@ void check_incarnations_async(Server& server) noexcept;
 /// Returns whether the metadata is only the placeholder that was_hostname_repointed() writes to a
 /// new server to stop clients from locking there. Its server list holds the address of the old
 /// server.
-bool is_repointed_hostname_marker(const ServerMetadata& metadata);
+bool is_placeholder_metadata(const ServerMetadata& metadata);
 
 }  // namespace memcachedlock::detail

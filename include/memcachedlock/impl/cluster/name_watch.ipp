@@ -70,8 +70,7 @@ class HostnameCheck final : public Scheduler::Task {
     Server old_server(address_in_use_, options_);
     if (metadata_id_of(read_metadata(old_server, {}, limit).metadata) != metadata_id_in_use_)
       return;
-    if (new_metadata &&
-        !(new_metadata->parsed && is_repointed_hostname_marker(*new_metadata->parsed))) {
+    if (new_metadata && !(new_metadata->parsed && is_placeholder_metadata(*new_metadata->parsed))) {
       state_->points_to_other_active_server.store(true);
       return;
     }
@@ -151,12 +150,12 @@ void check_incarnations_async(Server& server) noexcept try {
   auto& per_process_task = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
   const auto* task = per_process_task.find();
   if (task == nullptr) task = &per_process_task.get(std::make_shared<IncarnationCheck>(server));
-  (void)server.check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
+  (void)server.hostname_check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
 } catch (const std::exception&) {
   // No thread or memory was available. The next call retries.
 }
 
-bool is_repointed_hostname_marker(const ServerMetadata& metadata) {
+bool is_placeholder_metadata(const ServerMetadata& metadata) {
   return metadata.fencing_epoch == placeholder_fencing_epoch && metadata.list.self.empty();
 }
 
@@ -174,8 +173,8 @@ bool was_hostname_repointed(Server& server) {
     return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
-    (void)server.check_scheduler().schedule(std::make_shared<HostnameCheck>(server),
-                                            {now, now + hostname_check_interval});
+    (void)server.hostname_check_scheduler().schedule(std::make_shared<HostnameCheck>(server),
+                                                     {now, now + hostname_check_interval});
   } catch (const std::exception&) {
     // No thread or memory was available. The next call retries.
   }

@@ -76,7 +76,7 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
               [&](PeerResponse* response) { read_peer_metadata(*response, key); });
   for (const PeerResponse* response : pending_responses) {
     if (response->from->breaker().is_open_after_timeout())
-      CallerScope::ensure_probe(*response->from);
+      CallerScope::ensure_recovery_probe(*response->from);
   }
   return responses;
 }

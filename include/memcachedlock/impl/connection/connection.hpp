@@ -55,7 +55,9 @@ class Connection {
   /// Whether the server has responded on this connection. libmemcached connects lazily, so a
   /// connection that is not open yet may later reach a memcached process that has restarted in the
   /// meantime.
-  [[nodiscard]] bool is_open() const noexcept { return open_since_ != Clock::time_point::max(); }
+  [[nodiscard]] bool is_open() const noexcept {
+    return first_response_at_ != Clock::time_point::max();
+  }
   /// Whether the CAS id in `cas` may be sent over this connection. That requires proof that the
   /// server has not restarted since the id was read, because a restarted server reuses CAS ids.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
@@ -159,7 +161,7 @@ class Connection {
   const std::uint64_t connection_number_;
   Clock::time_point request_sent_at_{};
   // When the first response arrived, or max() while the connection is not open.
-  Clock::time_point open_since_ = Clock::time_point::max();
+  Clock::time_point first_response_at_ = Clock::time_point::max();
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
   bool was_server_added_to_handle_ = false;

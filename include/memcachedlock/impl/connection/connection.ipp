@@ -226,7 +226,7 @@ void Connection::write_and_read(std::span<const Write> batch, std::string_view m
 
   for (Snapshot& snapshot : snapshots) {
     snapshot.metadata = metadata;
-    snapshot.includes_metadata = !metadata_key.empty();
+    snapshot.was_metadata_requested = !metadata_key.empty();
     snapshot.incarnation = incarnation_;
   }
 }
@@ -351,7 +351,7 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
 /// open when another connection read it, a command on this connection can reach only the memcached
 /// process that issued the id.
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
-  return cas.connection == connection_number_ || open_since_ < cas.sent_at;
+  return cas.connection == connection_number_ || first_response_at_ < cas.sent_at;
 }
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
@@ -514,7 +514,7 @@ int Connection::descriptor() {
 }
 
 void Connection::mark_open() noexcept {
-  if (!is_open()) open_since_ = Clock::now();
+  if (!is_open()) first_response_at_ = Clock::now();
 }
 
 void Connection::abort_request() noexcept {
@@ -541,8 +541,8 @@ void Connection::fail(int code) {
     throw Failure(*cause);
   const int system_errno = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
-  if (tls_relay_ && !tls_relay_->has_accepted() && !is_out_of_descriptors(system_errno) &&
-      system_errno != EADDRNOTAVAIL) {
+  if (tls_relay_ && !tls_relay_->has_accepted_connection() &&
+      !is_out_of_descriptors(system_errno) && system_errno != EADDRNOTAVAIL) {
     throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
                   "this process cannot connect to itself, which TLS support requires; allow TCP "
                   "connections to all ports of 127.0.0.1 in this host's firewall");
@@ -600,7 +600,7 @@ ClockReading Connection::read_clock() {
   reading.sent_at = Clock::now();
   const Statistics stats = statistics("");
   reading.received_at = Clock::now();
-  reading.wall = std::chrono::system_clock::now();
+  reading.wall_received_at = std::chrono::system_clock::now();
 
   const auto numeric_stat = [&](const char* name) {
     const auto it = stats.find(name);
@@ -636,7 +636,7 @@ ClockReading Connection::read_clock() {
 Statistics Connection::read_settings() try {
   return statistics("settings");
 } catch (const Failure& failure) {
-  open_since_ = Clock::time_point::max();  // libmemcached may have closed its socket
+  first_response_at_ = Clock::time_point::max();  // libmemcached may have closed its socket
   const auto code = memcached_last_error(handle_.get());
   const bool is_command_rejected = failure.kind == Failure::Kind::bad_response ||
                                    code == MEMCACHED_ERROR || code == MEMCACHED_SERVER_ERROR ||

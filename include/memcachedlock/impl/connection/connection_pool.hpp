@@ -81,7 +81,7 @@ class ConnectionPool {
   HandshakeThrottle* const handshake_throttle_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
-  std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
+  std::vector<std::unique_ptr<Connection>> idle_connections_ MCL_GUARDED_BY(mutex_);
   std::size_t connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The number of connections that are still on their first request. They are included in
   // `connection_count_`.

@@ -33,7 +33,7 @@ void ConnectionPool::pause_new_connections() {
 
 void ConnectionPool::delay_new_connections(Clock::duration delay) {
   const MutexLock lock(mutex_);
-  if (idle_.empty())
+  if (idle_connections_.empty())
     no_new_connections_until_ = std::max(no_new_connections_until_, Clock::now() + delay);
 }
 
@@ -44,7 +44,7 @@ bool ConnectionPool::may_open_connection() const {
 
 bool ConnectionPool::is_exhausted() {
   const MutexLock lock(mutex_);
-  return idle_.empty() && !may_open_connection();
+  return idle_connections_.empty() && !may_open_connection();
 }
 
 /// Returns permission to open a new connection, or nullopt if the pool may not grow now or too many
@@ -69,27 +69,28 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_ne
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     const WaitLimit& limit) {
   const MutexLock lock(mutex_);
-  if (!idle_.empty()) {
-    ConnectionOrPermit idle_connection{std::move(idle_.back())};
-    idle_.pop_back();
+  if (!idle_connections_.empty()) {
+    ConnectionOrPermit idle_connection{std::move(idle_connections_.back())};
+    idle_connections_.pop_back();
     return idle_connection;
   }
   std::optional<ConnectionOrPermit> connection_or_permit = try_reserve_new_connection();
   if (connection_or_permit) return connection_or_permit;
 
   Waiter self;
-  const auto own = waiters_.insert(waiters_.end(), &self);
+  const auto own_position = waiters_.insert(waiters_.end(), &self);
   while (!connection_or_permit && Clock::now() < limit.end()) {
     // Nothing wakes the waiters when `no_new_connections_until_` passes or another connection
     // finishes its handshake, although either may allow a new connection. The first waiter
     // therefore polls for these events.
     constexpr std::chrono::milliseconds recheck_interval{2};
-    const bool should_poll = own == waiters_.begin() && connection_count_ < max_connections_;
+    const bool should_poll =
+        own_position == waiters_.begin() && connection_count_ < max_connections_;
     self.wakeup.wait_until(mutex_, should_poll ? Clock::now() + recheck_interval : limit.end());
     if (self.connection) return ConnectionOrPermit{std::move(self.connection)};
     connection_or_permit = try_reserve_new_connection();
   }
-  waiters_.erase(own);
+  waiters_.erase(own_position);
   wake_first_waiter();
   return connection_or_permit;
 }
@@ -103,7 +104,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
                               bool was_already_open) noexcept {
   const MutexLock lock(mutex_);
   if (!was_already_open) --opening_connection_count_;
-  assert(idle_.size() < connection_count_ && connection_count_ <= max_connections_);
+  assert(idle_connections_.size() < connection_count_ && connection_count_ <= max_connections_);
   if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
     waiters_.pop_front();
@@ -114,7 +115,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
   }
   try {
     if (connection != nullptr) {
-      idle_.push_back(std::move(connection));
+      idle_connections_.push_back(std::move(connection));
       return;
     }
   } catch (const std::bad_alloc&) {  // no room in the idle list, so close the connection
@@ -167,12 +168,12 @@ ConnectionPool::PooledConnection::~PooledConnection() {
 void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation) {
   std::vector<std::unique_ptr<Connection>> connections_to_close;
   const MutexLock lock(mutex_);
-  connections_to_close.reserve(idle_.size());
-  for (auto& connection : idle_) {
+  connections_to_close.reserve(idle_connections_.size());
+  for (auto& connection : idle_connections_) {
     if (connection->incarnation() != kept_incarnation)
       connections_to_close.push_back(std::move(connection));
   }
-  connection_count_ -= std::erase(idle_, nullptr);
+  connection_count_ -= std::erase(idle_connections_, nullptr);
 }
 
 }  // namespace memcachedlock::detail

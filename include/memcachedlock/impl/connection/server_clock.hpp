@@ -29,9 +29,10 @@ struct ClockReading {
   std::uint64_t flushes = 0;
   /// The fencing epoch that earlier library versions store on the server, or 0 if it was not read.
   std::uint64_t legacy_fencing_epoch = 0;
-  Clock::time_point sent_at{};                   ///< before the request was sent
-  Clock::time_point received_at{};               ///< after the response arrived
-  std::chrono::system_clock::time_point wall{};  ///< `received_at` on this host's wall clock
+  Clock::time_point sent_at{};      ///< before the request was sent
+  Clock::time_point received_at{};  ///< after the response arrived
+  std::chrono::system_clock::time_point
+      wall_received_at{};  ///< `received_at` on this host's wall clock
 
   /// Returns the id of this run of memcached, which is the same for all clients. The id is the
   /// start time in nanoseconds, with the process id in place of the fractional part, so it
@@ -42,7 +43,7 @@ struct ClockReading {
   /// server reports only whole seconds, so the fractional part is built from its process id and
   /// this host's wall clock. The process id alone could not distinguish two starts within one
   /// second, because it is always 1 in a container.
-  [[nodiscard]] std::uint64_t time_based_epoch() const noexcept;
+  [[nodiscard]] std::uint64_t time_based_fencing_epoch() const noexcept;
 };
 
 /// How long a record and its holder's lease must last, counted from the write that stores them.

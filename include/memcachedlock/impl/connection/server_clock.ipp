@@ -43,7 +43,7 @@ std::uint64_t ClockReading::incarnation() const noexcept {
          static_cast<std::uint64_t>(pid) % nanoseconds_per_second;
 }
 
-std::uint64_t ClockReading::time_based_epoch() const noexcept {
+std::uint64_t ClockReading::time_based_fencing_epoch() const noexcept {
   // The server reports whole seconds, which leaves the 10^9 nanosecond values within a second free.
   // They encode the server's process id and `lag`, the time by which this host's wall clock is
   // ahead of the reported time. A process id has at most 22 bits, so `lag` is divided into 10^9 /
@@ -52,7 +52,7 @@ std::uint64_t ClockReading::time_based_epoch() const noexcept {
   constexpr std::int64_t lag_bucket_count = 238;
   constexpr milliseconds max_encoded_lag(2'000);  // how far the server's reported time can lag
   const auto reported_time = std::chrono::system_clock::time_point(seconds(time));
-  const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - reported_time),
+  const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall_received_at - reported_time),
                               milliseconds(0), max_encoded_lag - milliseconds(1));
   const auto lag_bucket =
       static_cast<std::uint64_t>(lag.count() * lag_bucket_count / max_encoded_lag.count());

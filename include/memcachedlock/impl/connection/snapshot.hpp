@@ -45,9 +45,9 @@ struct Snapshot {
   /// value that this request sent with `add` (see `matches_sent_value`).
   std::optional<Item> lock;
   std::optional<VersionedMetadata> metadata;
-  std::uint64_t incarnation = 0;    ///< identifies the run of memcached that responded
-  bool includes_metadata = false;   ///< the request also asked for the server metadata
-  bool matches_sent_value = false;  ///< `lock` has the value that this request sent
+  std::uint64_t incarnation = 0;        ///< identifies the run of memcached that responded
+  bool was_metadata_requested = false;  ///< the request also asked for the server metadata
+  bool matches_sent_value = false;      ///< `lock` has the value that this request sent
   /// The request was retried, because the first attempt got no response.
   bool was_resent = false;
   /// The expiry time, on the server's clock, of the entry that this request appended or extended.

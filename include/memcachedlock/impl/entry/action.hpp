@@ -26,7 +26,7 @@ struct AcquireState {
   bool is_newly_queued = false;  ///< this read is the first that shows us in the queue
   /// We are waiting and must write to the lock's item, either because our queue entry or the item
   /// would otherwise expire, or because the item's log needs compaction.
-  bool needs_refresh = false;
+  bool must_refresh_wait = false;
 };
 
 /// The next write of an acquire. `refresh_wait` renews our queue entry or the record, so that
@@ -38,7 +38,7 @@ constexpr Action next_action(const AcquireState& state) {
   if (state.has_expired_entries) return Action::remove_expired;
   if (state.position) {
     if (!state.may_queue || (state.is_full && state.is_newly_queued)) return Action::dequeue;
-    return state.needs_refresh ? Action::refresh_wait : Action::nothing;
+    return state.must_refresh_wait ? Action::refresh_wait : Action::nothing;
   }
   if (state.is_free) return Action::replace_empty_record;
   if (!state.append_can_succeed) return Action::nothing;

@@ -102,14 +102,14 @@ class Contender {
     /// Whether the caller waits in this process's local queue. If so, it does not join the queue in
     /// memcached while another thread of this process holds the lock, because that thread wakes the
     /// caller when it unlocks.
-    bool in_local_queue = false;
+    bool is_in_local_queue = false;
   };
   /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none if
   /// a notification has told us that we got the lock. Throws Unavailable, ServerError, SlotsDiffer,
   /// WouldDeadlock.
   Attempt try_acquire(QueueJoinPolicy queue_join_policy);
   /// Takes over the lock that a holder in this process has handed over.
-  Attempt receive(Handoff handoff);
+  Attempt accept_hand_over(Handoff handoff);
   /// Starts to acquire several locks at one server, in as few round trips as possible. Each
   /// contender stores the response to its own request, which its next try_acquire() processes. If
   /// the request failed, that call throws the error. Returns false if any request failed.
@@ -189,8 +189,8 @@ class Contender {
   /// Summarizes a record in which we do not hold the lock, so that next_action() can choose our
   /// next write.
   [[nodiscard]] AcquireState summarize_record(const Record& record, const Response& response);
-  void note_that_we_are_queued(const Record& record, const Response& response,
-                               const AcquireState& state);
+  void note_entry_is_queued(const Record& record, const Response& response,
+                            const AcquireState& state);
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
   void throw_if_modes_conflict(const Record& record);
@@ -209,7 +209,7 @@ class Contender {
 
   /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
   /// recently that no lock may be granted yet. May replace `response` with a newer one.
-  std::optional<BlockedByGuard> detect_block_after_restart(Response& response);
+  std::optional<BlockedByGuard> enforce_restart_guard(Response& response);
   /// Whether the server may have been restarted or flushed since this acquire last checked that
   /// locks may be granted, judging by the server metadata in `snapshot`.
   [[nodiscard]] bool needs_restart_guard_check(const Snapshot& snapshot) const;
@@ -284,8 +284,8 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// key that is held at `first`, tries to lock it at the other server without waiting, and returns
 /// nothing if it is not available there. The restart guard of the other server is skipped, because
 /// the lease at `first` already excludes other holders. Throws Unavailable, ServerError.
-std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::string label,
-                                                        HomeServer first, InheritedToken fence,
-                                                        std::chrono::milliseconds lease);
+std::optional<Granted> try_lock_at_other_home_server(RoutedLock lock, std::string label,
+                                                     HomeServer first, InheritedToken fence,
+                                                     std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

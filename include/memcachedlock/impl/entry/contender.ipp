@@ -134,7 +134,7 @@ Contention contention_of(const Record& record, const AcquireState& state,
           .hold = record.hold,
           .round_trip = round_trip,
           .queue_position = state.position,
-          .local = state.is_held_by_local_thread,
+          .is_holder_local = state.is_held_by_local_thread,
           .can_be_notified = is_notifiable};
 }
 
@@ -247,8 +247,7 @@ Contender::Attempt Contender::process_response(Response response) {
   int refresh_count = 0;
   Action last_action = Action::nothing;
   for (int tries = 0; tries < max_acquire_or_release_tries; ++tries) {
-    if (const auto blocked_by_guard = detect_block_after_restart(response))
-      return *blocked_by_guard;
+    if (const auto blocked_by_guard = enforce_restart_guard(response)) return *blocked_by_guard;
 
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
@@ -274,7 +273,7 @@ Contender::Attempt Contender::process_response(Response response) {
       auto next_response = write_if_lease_not_valid(record, response.snapshot);
       if (!next_response) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
-                                           writer_.written().started, writer_.lease(),
+                                           writer_.last_write().started, writer_.lease(),
                                            GrantConfirmation::done);
       }
       response = *std::move(next_response);
@@ -356,7 +355,7 @@ std::optional<Response> Contender::write_if_lease_not_valid(const Record& record
                                                             const Snapshot& snapshot) {
   assert(record.holds(writer_.acquisition_id()));
   const Entry& our_entry = *record.find(writer_.acquisition_id());
-  const EntryWriter::LastWrite& last_write = writer_.written();
+  const EntryWriter::LastWrite& last_write = writer_.last_write();
   const milliseconds lease = writer_.lease();
   const bool item_outlives_lease =
       record.item_outlives_entry(our_entry, last_write.did_set_item_ttl);
@@ -474,7 +473,7 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
   state.position = record.queue_position(writer_.acquisition_id());
   if (state.position) {
     state.is_newly_queued = !queue_wait_.has_polled();
-    note_that_we_are_queued(record, response, state);
+    note_entry_is_queued(record, response, state);
   } else {
     // Our entry is not in the record, but it may have been granted the lock and removed without our
     // noticing. Switch to a new id, so that a late notification of that grant cannot be mistaken
@@ -502,18 +501,18 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
   return state;
 }
 
-void Contender::note_that_we_are_queued(const Record& record, const Response& response,
-                                        const AcquireState& state) {
+void Contender::note_entry_is_queued(const Record& record, const Response& response,
+                                     const AcquireState& state) {
   is_in_record_ = true;
   queue_wait_.note_poll(record, *record.find(writer_.acquisition_id()), response,
-                        writer_.written());
+                        writer_.last_write());
 
   // If we are the first waiter, send the holder a datagram to say so. When the holder unlocks, it
   // then skips its usual attempt to delete the item, which would fail, and notifies us promptly.
   Server& server = routed_lock().server();
   const bool joined_as_first_waiter = state.is_newly_queued && state.position == 0U;
   if (joined_as_first_waiter && server.notifier().is_on())
-    server.notifier().socket().notify_of_waiter(record.entries.front());
+    server.notifier().socket().notify_holder_of_waiter(record.entries.front());
 }
 
 void Contender::throw_if_modes_conflict(const Record& record) {
@@ -532,8 +531,8 @@ bool Contender::can_join_current_holders(const Record& record) const {
 void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   const bool is_record_full = !state.position && record.entries.size() >= max_record_entries;
   state.is_full = is_record_full || state.position.value_or(record.waiters()) >= max_queued_waiters;
-  state.is_held_by_local_thread =
-      queue_join_policy_.in_local_queue && will_wake_local_waiters(record.entries.front(), spec());
+  state.is_held_by_local_thread = queue_join_policy_.is_in_local_queue &&
+                                  will_wake_local_waiters(record.entries.front(), spec());
   state.may_queue = may_queue();
   state.may_be_granted_before_timeout =
       state.may_queue && may_be_granted_in_time(spec(), queue_join_policy_.until, record.waiters());
@@ -543,8 +542,9 @@ void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   if (state.position) {
     const milliseconds max_refresh_interval =
         std::min(queue_wait_.entry_lifetime(), expired_entries_.max_time_without_write());
-    state.needs_refresh = needs_rewrite(record, routed_lock()) ||
-                          Clock::now() >= writer_.written().started + max_refresh_interval / 2;
+    state.must_refresh_wait =
+        needs_rewrite(record, routed_lock()) ||
+        Clock::now() >= writer_.last_write().started + max_refresh_interval / 2;
   }
 
   if (state.is_full) {
@@ -631,7 +631,7 @@ Contender::Attempt Contender::accept_grant_notice(const GrantNotice& grant) {
   // for them, so that the release does not treat us as the only entry and delete the item. The
   // placeholder never reaches the server, because lease_from_notification() has made the CAS id
   // unusable for a rewrite.
-  if (!grant.alone) {
+  if (!grant.is_only_entry) {
     record->entries.push_back(entry_of(lock_request(), "others"));
     record->entries.back().capacity = exclusive;
   }
@@ -656,15 +656,15 @@ bool Contender::must_confirm_before_use() const {
   return !can_renew(routed_lock());
 }
 
-Contender::Attempt Contender::receive(Handoff handoff) {
+Contender::Attempt Contender::accept_hand_over(Handoff handoff) {
   handoff.snapshot.matches_sent_value = false;  // our `writer_` did not send this record
   dequeue_async();
 
   // The previous holder passed on its own entry and lease, so no request is needed. The lease must
   // be checked again, because this thread may have stalled since the hand-over.
-  if (handoff.reused) {
-    if (!handoff.reused->is_nearly_expired()) return std::move(*handoff.reused);
-    handoff.reused->remove_now();
+  if (handoff.reused_grant) {
+    if (!handoff.reused_grant->is_nearly_expired()) return std::move(*handoff.reused_grant);
+    handoff.reused_grant->remove_now();
     return Contended{};
   }
 
@@ -765,11 +765,11 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 ///
 /// Throws the out-of-memory error if the server metadata is new in each of `max_tries` responses,
 /// because that means that the server cannot keep any item.
-std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(Response& response) {
+std::optional<Contender::BlockedByGuard> Contender::enforce_restart_guard(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     // If the record disappeared while we were queued, read the metadata to check for a flush.
     const bool has_record_disappeared = is_in_record_ && !response.snapshot.lock;
-    if (has_record_disappeared && !response.snapshot.includes_metadata)
+    if (has_record_disappeared && !response.snapshot.was_metadata_requested)
       response = writer_.read_with_metadata();
 
     // Fast path: the server has not been restarted or flushed since this acquire last checked.
@@ -795,7 +795,7 @@ std::optional<Contender::BlockedByGuard> Contender::detect_block_after_restart(R
 }
 
 bool Contender::needs_restart_guard_check(const Snapshot& snapshot) const {
-  return restart_guard_ != RestartGuard::off && snapshot.includes_metadata &&
+  return restart_guard_ != RestartGuard::off && snapshot.was_metadata_requested &&
          !writer_.checked_cache_generation().has_same_metadata_id(snapshot);
 }
 
@@ -815,7 +815,7 @@ bool Contender::withdraw_if_same_server(const Record& record, const Snapshot& sn
   // while it waits. Otherwise the metadata would be examined only once the lock is granted.
   Server& server = routed_lock().server();
   const bool has_metadata_changed =
-      snapshot.includes_metadata &&
+      snapshot.was_metadata_requested &&
       !spec().cluster->is_metadata_current(server, snapshot.metadata, snapshot.incarnation, {});
   if (has_metadata_changed) (void)routed_lock().admit(snapshot, RestartGuard::off);
   if (!home_servers_.is_same_as_first_server(snapshot.metadata)) return false;
@@ -846,8 +846,8 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
   // release the lock and start again. Mutual exclusion does not depend on this order.
   const bool server_has_older_list =
       !placement.includes_this_server &&
-      spec().cluster->precedes(admission.metadata->list, routed_lock().server(),
-                               routed_lock().membership());
+      spec().cluster->is_old_list_of_last_change(admission.metadata->list, routed_lock().server(),
+                                                 routed_lock().membership());
   const bool must_lock_other_server_first = placement.includes_this_server ||
                                             placement.server_in_next_list != nullptr ||
                                             server_has_older_list;
@@ -888,7 +888,7 @@ std::optional<Response> Contender::finish_named_owner_acquire(const Record& reco
 /// Proposes a fencing token for a named owner. All processes that share the owner use the first
 /// token that any of them writes (PROTOCOL.md, "Rules of fencing tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
-  if (!snapshot.includes_metadata) return writer_.read_with_metadata();
+  if (!snapshot.was_metadata_requested) return writer_.read_with_metadata();
   const Admission admission = routed_lock().admit(snapshot, RestartGuard::off);
   if (admission.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
@@ -1028,9 +1028,9 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> acquire_second_list_change_entry(RoutedLock lock, std::string label,
-                                                        HomeServer first, InheritedToken fence,
-                                                        milliseconds lease) {
+std::optional<Granted> try_lock_at_other_home_server(RoutedLock lock, std::string label,
+                                                     HomeServer first, InheritedToken fence,
+                                                     milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second_contender(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);

@@ -64,7 +64,7 @@ class EntryWriter {
     /// entry that is read back.
     bool is_bounded = true;
   };
-  [[nodiscard]] const LastWrite& written() const noexcept { return last_write_; }
+  [[nodiscard]] const LastWrite& last_write() const noexcept { return last_write_; }
   /// The number of writes that got no response, and so may still arrive and increment the entry's
   /// `count`.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }

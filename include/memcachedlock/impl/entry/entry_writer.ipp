@@ -93,7 +93,7 @@ Server::Write EntryWriter::prepare_add() {
           .record = &*sent_record_,
           .lifetime = record_lifetime_for_new_lease(acquisition_id_, lock_request_),
           .incarnation = checked_cache_generation_.incarnation,
-          .stored = &may_have_stored_entry_};
+          .may_be_stored = &may_have_stored_entry_};
 }
 
 Response EntryWriter::process_add_response(Snapshot&& snapshot, Clock::time_point sent_at) {
@@ -121,8 +121,8 @@ Server::Write EntryWriter::make_enqueue_request(milliseconds entry_lifetime) con
 Response EntryWriter::enqueue(milliseconds entry_lifetime) {
   Server::Write write = make_enqueue_request(entry_lifetime);
   write.incarnation = checked_cache_generation_.incarnation;
-  write.stored = &may_have_stored_entry_;
-  write.is_read_on_retry = true;
+  write.may_be_stored = &may_have_stored_entry_;
+  write.becomes_read_on_retry = true;
   Response response = send(write);
   last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
   return response;
@@ -133,7 +133,7 @@ Response EntryWriter::enqueue_or_add(milliseconds entry_lifetime) {
   write.command = Server::Command::append_or_add;
   write.log_ops = make_enqueue_request(entry_lifetime).log_ops;
   write.wait = entry_lifetime;
-  write.is_read_on_retry = true;
+  write.becomes_read_on_retry = true;
   Response response = send(write);
   if (response.snapshot.matches_sent_value)
     return process_add_response(std::move(response.snapshot), response.sent_at);
@@ -145,7 +145,7 @@ Response EntryWriter::extend(const Entry& our_entry, milliseconds entry_lifetime
   Server::Write write{.key = &lock_->key,
                       .command = Server::Command::append,
                       .wait = entry_lifetime,
-                      .stored = &may_have_stored_entry_};
+                      .may_be_stored = &may_have_stored_entry_};
   // `is_bounded` promises waiters that our lease is no longer than the duration stored in the
   // entry, so that they may remove the entry after that time. We cannot promise that if our lease
   // is longer, which can happen when another thread created the entry, or if an earlier write may
@@ -164,7 +164,7 @@ Response EntryWriter::append(std::string log_ops) {
   return send({.key = &lock_->key,
                .command = Server::Command::append,
                .log_ops = std::move(log_ops),
-               .stored = &may_have_stored_entry_});
+               .may_be_stored = &may_have_stored_entry_});
 }
 
 Response EntryWriter::replace(Record record, const Cas& cas) {
@@ -187,7 +187,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
                                                  .record = &*sent_record_,
                                                  .lifetime = lifetime,
                                                  .cas = cas,
-                                                 .stored = &may_have_stored_entry_});
+                                                 .may_be_stored = &may_have_stored_entry_});
   if (is_holder)
     last_write_ = {.started = response.sent_at,
                    .end = our_entry->end,

@@ -31,7 +31,9 @@ class ExpiredEntries {
             bool defers_to_earlier_waiters);
 
   /// Whether the last find() found expired entries that this acquire should remove now.
-  [[nodiscard]] bool has_entries_to_remove() const noexcept { return !expired_.empty(); }
+  [[nodiscard]] bool has_entries_to_remove() const noexcept {
+    return !expired_ids_and_counts_.empty();
+  }
   /// Whether this acquire has seen expired entries, including ones that it is leaving for the
   /// waiters ahead of it to remove.
   [[nodiscard]] bool has_seen_expired_entries() const noexcept {
@@ -70,7 +72,7 @@ class ExpiredEntries {
 
   const RoutedLock& lock_;
   // The acquisition id and the version (Entry::count) of each expired entry.
-  std::vector<std::pair<std::string, std::uint64_t>> expired_;
+  std::vector<std::pair<std::string, std::uint64_t>> expired_ids_and_counts_;
   /// The acquisition ids of the waiters that wrote nothing while a new holder failed to confirm
   /// its grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;

@@ -46,7 +46,7 @@ std::span<const Entry> entries_before(const Record& record, const std::string& a
 
 void ExpiredEntries::find(const Record& record, const std::string& acquisition_id,
                           bool defers_to_earlier_waiters) {
-  expired_.clear();
+  expired_ids_and_counts_.clear();
   inactive_waiters_.clear();
   max_time_without_write_ = milliseconds::max();
   latest_poll_time_ = Clock::time_point::max();
@@ -54,12 +54,14 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
   // If this process has already released the first entry, treat it as expired instead of waiting
   // for the background removal, which has failed or not arrived yet.
   if (!record.entries.empty() && was_released(record.entries.front().acquisition_id)) {
-    expired_.emplace_back(record.entries.front().acquisition_id, record.entries.front().count);
+    expired_ids_and_counts_.emplace_back(record.entries.front().acquisition_id,
+                                         record.entries.front().count);
     return;
   }
   find_by_our_clock(record, acquisition_id);
-  if (expired_.empty()) find_by_server_clock(record, acquisition_id, defers_to_earlier_waiters);
-  if (expired_.empty()) was_last_removal_rewrite_ = false;
+  if (expired_ids_and_counts_.empty())
+    find_by_server_clock(record, acquisition_id, defers_to_earlier_waiters);
+  if (expired_ids_and_counts_.empty()) was_last_removal_rewrite_ = false;
 }
 
 /// Whether our own clock shows that `holder` has outlived its lease, or its time to confirm the
@@ -94,7 +96,7 @@ void ExpiredEntries::find_by_our_clock(const Record& record, const std::string& 
   for (std::size_t i = 0; i < holders; ++i) {
     const Entry& holder = record.entries[i];
     if (!has_exceeded_lease(holder, unchanged_since[i], now)) continue;
-    expired_.emplace_back(holder.acquisition_id, holder.count);
+    expired_ids_and_counts_.emplace_back(holder.acquisition_id, holder.count);
     if (!holder.confirmed)
       newest_overdue_grant_seen_at = std::max(newest_overdue_grant_seen_at, unchanged_since[i]);
   }
@@ -141,11 +143,12 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
   if (expired_entry_first_seen_at_ && !is_removal_delay_over()) return;
   const std::int64_t server_time = needs_server_time ? lock_.server().time(lock_->key) : 0;
   for (const Entry& entry : entries_ahead) {
-    if (entry.has_ended(server_time)) expired_.emplace_back(entry.acquisition_id, entry.count);
+    if (entry.has_ended(server_time))
+      expired_ids_and_counts_.emplace_back(entry.acquisition_id, entry.count);
   }
-  if (!expired_.empty()) {
+  if (!expired_ids_and_counts_.empty()) {
     if (!expired_entry_first_seen_at_) expired_entry_first_seen_at_ = now;
-    if (!is_removal_delay_over()) expired_.clear();
+    if (!is_removal_delay_over()) expired_ids_and_counts_.clear();
   } else if (std::ranges::all_of(std::span(record.entries).first(holders), &Entry::confirmed)) {
     // Nothing has expired, so the removal delay starts again with the next expired entry. The delay
     // is not reset while a holder is unconfirmed, because that holder may be dead too, and we
@@ -155,7 +158,7 @@ void ExpiredEntries::find_by_server_clock(const Record& record, const std::strin
 }
 
 void ExpiredEntries::warn_if_holder_expired(const Record& record) const noexcept {
-  const Entry& first_expired_entry = *record.find(expired_.front().first);
+  const Entry& first_expired_entry = *record.find(expired_ids_and_counts_.front().first);
   const auto i = static_cast<std::size_t>(&first_expired_entry - record.entries.data());
   const bool should_warn_of_dead_holder =
       first_expired_entry.confirmed && !first_expired_entry.reserved && i < unchanged_since_.size();
@@ -167,7 +170,7 @@ void ExpiredEntries::warn_if_holder_expired(const Record& record) const noexcept
 
 std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id) {
-  const bool is_rewrite_preferable = expired_.size() > max_removals_per_append ||
+  const bool is_rewrite_preferable = expired_ids_and_counts_.size() > max_removals_per_append ||
                                      !inactive_waiters_.empty() || record.needs_compaction();
   const bool should_rewrite = (is_rewrite_preferable || cas_id_before_last_removal_ == cas_id) &&
                               !was_last_removal_rewrite_;
@@ -177,7 +180,8 @@ std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& r
     return std::nullopt;
   }
   Record pruned_record = record;
-  for (const auto& [acquisition_id, count] : expired_) pruned_record.remove(acquisition_id);
+  for (const auto& [acquisition_id, count] : expired_ids_and_counts_)
+    pruned_record.remove(acquisition_id);
   // If one of these waiters turns out to be alive and writes first, our `cas` fails.
   for (const std::string& acquisition_id : inactive_waiters_) pruned_record.remove(acquisition_id);
   return pruned_record;
@@ -185,8 +189,9 @@ std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& r
 
 std::string ExpiredEntries::removal_log_ops() const {
   std::string log_ops;
-  for (std::size_t i = 0; i < std::min(max_removals_per_append, expired_.size()); ++i) {
-    append_removal_op(log_ops, expired_[i].first, expired_[i].second);
+  for (std::size_t i = 0; i < std::min(max_removals_per_append, expired_ids_and_counts_.size());
+       ++i) {
+    append_removal_op(log_ops, expired_ids_and_counts_[i].first, expired_ids_and_counts_[i].second);
   }
   return log_ops;
 }

@@ -79,7 +79,7 @@ struct HeldEntry {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
   /// Whether the record has no other entry.
-  [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
+  [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);
   /// Whether another client has sent us a datagram to say that it is waiting for the lock.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
@@ -138,7 +138,7 @@ struct HeldEntry {
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
   /// The incarnation of the server that stored the entry before it was reclaimed. A reclaim sets
   /// it, and the next renewal resets it to 0.
-  std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
+  std::uint64_t incarnation_before_reclaim MCL_GUARDED_BY(mutex) = 0;
   /// Whether the entry was written again after a restart or flush.
   bool was_rewritten_after_restart MCL_GUARDED_BY(mutex) = false;
   /// Whether another client has told us that it is waiting for the lock.

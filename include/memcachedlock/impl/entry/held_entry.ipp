@@ -60,7 +60,7 @@ void release_together_locked(std::span<HeldEntry* const> entries,
       continue;
     if (!update_cached_record(entry, snapshots_before_removal[i])) {
       outcomes[i] = Release::lost;
-    } else if (entry.is_alone()) {
+    } else if (entry.is_only_entry()) {
       removals.push_back(
           {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
       entry_index_of_removal.push_back(i);
@@ -119,7 +119,7 @@ Release HeldEntry::release() {
 
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
-  if (!should_remove_by_append && is_alone() && lock.server().is_busy()) {
+  if (!should_remove_by_append && is_only_entry() && lock.server().is_busy()) {
     std::optional<Release> outcome;
     HeldEntry* const self = this;
     release_together_locked({&self, 1}, {&outcome, 1});
@@ -159,7 +159,7 @@ bool HeldEntry::try_release_without_waiting() {
 bool HeldEntry::can_release_without_waiting() {
   // The binary protocol responds to a failed command, and nobody would read that response.
   if (lock->cluster->options().protocol != Protocol::text) return false;
-  const bool is_known_sole_holder = !is_reclaiming.load() && is_alone() && cas.id != 0;
+  const bool is_known_sole_holder = !is_reclaiming.load() && is_only_entry() && cas.id != 0;
   if (!is_known_sole_holder) return false;
 
   // If our lease has expired, another client may have taken the lock, and we need the response to
@@ -170,7 +170,7 @@ bool HeldEntry::can_release_without_waiting() {
   return !has_waiter() && can_detect_waiters() && !LocalQueue::has(*lock);
 }
 
-bool HeldEntry::is_alone() const {
+bool HeldEntry::is_only_entry() const {
   return record.entries.size() == 1 && record.includes(acquisition_id);
 }
 

@@ -49,7 +49,7 @@ void QueueWait::note_poll(const Record& record, const Entry& our_entry, const Re
   } else if (our_entry.end >= last_write.end && our_entry.count >= last_write.count) {
     entry_valid_until_ = last_write.started + entry_lifetime_;
   }
-  if (!response.snapshot.includes_metadata || metadata_) return;
+  if (!response.snapshot.was_metadata_requested || metadata_) return;
   metadata_ = response.snapshot.metadata;
   incarnation_ = response.snapshot.incarnation;
 }
@@ -84,7 +84,7 @@ std::optional<QueueWait::UnconfirmedLease> QueueWait::lease_from_notification(
   // proves that the server has not restarted. If the record has other entries, which the
   // notification omits, choose a time that no connection precedes, so that our partial copy can
   // never overwrite the real record.
-  const auto sent_at = grant.alone ? enqueued_at_ : Clock::time_point::min();
+  const auto sent_at = grant.is_only_entry ? enqueued_at_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;
   lease.snapshot.incarnation = incarnation_;

@@ -37,7 +37,7 @@ class EntryRemover {
     for (int tries = 0; tries < max_acquire_or_release_tries;
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
-      if (method == RemoveBy::deletion_first && is_alone()) {
+      if (method == RemoveBy::deletion_first && is_only_entry()) {
         const std::uint64_t attempted_cas_id = cas_.id;
         if (const auto outcome = delete_item()) return *outcome;
 
@@ -45,7 +45,7 @@ class EntryRemover {
         // after the id was read. If the deletion keeps failing although the id is unchanged, only
         // such newer connections are available. Fall back to an append, which needs no CAS id.
         const bool is_cas_id_unusable = cas_.id == attempted_cas_id && tries > 1;
-        if (is_alone() && !is_cas_id_unusable) continue;
+        if (is_only_entry() && !is_cas_id_unusable) continue;
       }
 
       if (const auto outcome = remove_by_append()) return *outcome;
@@ -56,7 +56,7 @@ class EntryRemover {
   }
 
  private:
-  [[nodiscard]] bool is_alone() const {
+  [[nodiscard]] bool is_only_entry() const {
     return record_.entries.size() == 1 && record_.includes(acquisition_id_);
   }
 

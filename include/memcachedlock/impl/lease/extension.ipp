@@ -34,7 +34,7 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
 }
 
 bool Extension::finish() {
-  bool is_lost = false;
+  bool is_any_key_lost = false;
   std::exception_ptr first_error;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
     const auto renewed_replica_count =
@@ -47,7 +47,7 @@ bool Extension::finish() {
     if (has_quorum) lease.renewal_policy().lengthen(replicas.front().length);
     const bool is_requested_by_application = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
-      is_lost = true;
+      is_any_key_lost = true;
       // No warning is needed if the application learns of the loss from the result of its extend
       // call. A ZLock still needs the warning, because ZLock::run() discards that result.
       if (is_requested_by_application && lease.spec().type != LockType::zlock)
@@ -64,8 +64,8 @@ bool Extension::finish() {
       lease.notify(lease.routed_lock(), {.kind = EventKind::extended});
     }
   });
-  if (first_error && !is_lost) std::rethrow_exception(first_error);
-  return !is_lost && has_lease_for_every_key_;
+  if (first_error && !is_any_key_lost) std::rethrow_exception(first_error);
+  return !is_any_key_lost && has_lease_for_every_key_;
 }
 
 /// Keep remaining() and Clock::now() in separate statements, because both read the clock. Within

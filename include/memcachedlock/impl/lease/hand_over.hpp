@@ -11,10 +11,10 @@
 namespace memcachedlock::detail {
 
 /// Hands the lock over to the first thread of this process that is waiting for it. That thread
-/// either takes over the current holder's entry (`own`) or gets a new one. Returns false if no
-/// thread can take the lock, or if it is time to let the waiters of other processes have it. Throws
-/// Unavailable, ServerError.
-bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort)
-    MCL_REQUIRES(own.mutex);
+/// either takes over the current holder's entry (`held_entry`) or gets a new one. Returns false if
+/// no thread can take the lock, or if it is time to let the waiters of other processes have it.
+/// Throws Unavailable, ServerError.
+bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& cohort)
+    MCL_REQUIRES(held_entry.mutex);
 
 }  // namespace memcachedlock::detail

@@ -37,80 +37,85 @@ bool has_reached_hand_over_limit(const Cohort& cohort) {
 /// not handed over, because the new reader would overtake waiting writers. Neither is a lock with a
 /// named owner, because other threads or processes with that owner name may depend on the holder's
 /// entry.
-bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next_waiter, const Cohort& cohort)
-    MCL_REQUIRES(own.mutex) {
-  if (has_reached_hand_over_limit(cohort) && own.record.waiters() != 0) return false;
+bool may_hand_over(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
+                   const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
+  if (has_reached_hand_over_limit(cohort) && held_entry.record.waiters() != 0) return false;
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
-  if (waiter_lock.server().name() != own.lock.server().name()) return false;
-  if (next_waiter.is_queued() || !own.record.holds(own.acquisition_id)) return false;
-  if (own.record.entries.size() == 1) return true;
-  const Capacity capacity = own.lock->capacity;
+  if (waiter_lock.server().name() != held_entry.lock.server().name()) return false;
+  if (next_waiter.is_queued() || !held_entry.record.holds(held_entry.acquisition_id)) return false;
+  if (held_entry.record.entries.size() == 1) return true;
+  const Capacity capacity = held_entry.lock->capacity;
   if (capacity == unlimited || waiter_lock->capacity != capacity) return false;
-  return own.record.find(own.acquisition_id)->owner() == "-" &&
+  return held_entry.record.find(held_entry.acquisition_id)->owner() == "-" &&
          !next_waiter.lock_request().owner.is_named();
 }
 
 /// Returns whether the thread `next_waiter` may take over the holder's entry unchanged, which needs
 /// no request (PROTOCOL.md, "Rules of reused entries").
-bool may_reuse_holder_entry(const HeldEntry& own, const LocalQueue::Claim& next_waiter,
-                            const Cohort& cohort) MCL_REQUIRES(own.mutex) {
+bool may_reuse_holder_entry(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
+                            const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
   // Reusing the entry sends no request, so it cannot detect that other processes have started to
   // wait. Stop after a limited number of hand-overs, so that those processes do not starve.
-  if (has_reached_hand_over_limit(cohort) || !may_hand_over(own, next_waiter, cohort)) return false;
+  if (has_reached_hand_over_limit(cohort) || !may_hand_over(held_entry, next_waiter, cohort))
+    return false;
 
   // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
   // write of its own.
-  if (own.unacked_writes > 0) return false;
+  if (held_entry.unacked_writes > 0) return false;
 
   // A thread that reuses the entry skips the checks of the server list and for a recent restart,
   // and relies on those of the acquire that wrote the entry. Their results are valid only for the
   // same client and `timeout`.
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
-  const bool has_same_settings = waiter_lock->may_reuse_entry() &&
-                                 waiter_lock->cluster == own.lock->cluster &&
-                                 waiter_lock->options.timeout == own.lock->options.timeout;
+  const bool has_same_client_and_timeout =
+      waiter_lock->may_reuse_entry() && waiter_lock->cluster == held_entry.lock->cluster &&
+      waiter_lock->options.timeout == held_entry.lock->options.timeout;
   const bool has_time_to_renew =
-      own.until.load() - Clock::now() >= next_waiter.lock_request().lease / 2;
-  return has_same_settings && has_time_to_renew && own.lock.is_server_list_unchanged();
+      held_entry.until.load() - Clock::now() >= next_waiter.lock_request().lease / 2;
+  return has_same_client_and_timeout && has_time_to_renew &&
+         held_entry.lock.is_server_list_unchanged();
 }
 
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
 /// inherits only the remaining lease time. Setting `confirmed` to false triggers an early
 /// background renewal, which gives the thread a full lease if it holds the lock for long.
-Handoff make_handoff_reusing_entry(const HeldEntry& own, const RoutedLock& waiter_lock,
-                                   const Cohort& cohort) MCL_REQUIRES(own.mutex) {
+Handoff make_handoff_reusing_entry(const HeldEntry& held_entry, const RoutedLock& waiter_lock,
+                                   const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
   Handoff handoff;
   handoff.server = &waiter_lock.server();
-  handoff.acquisition_id = own.acquisition_id;
-  handoff.reused =
-      std::make_shared<Granted>(Granted{.lock = waiter_lock,
-                                        .acquisition_id = own.acquisition_id,
-                                        .record = own.record,
-                                        .cas = own.cas,
-                                        .home = own.home,
-                                        .incarnation = own.cache_generation.incarnation,
-                                        .fencing_epoch = own.fence.epoch,
-                                        .started = own.until.load() - own.lease.load(),
-                                        .lease = own.lease.load(),
-                                        .confirmed = false,
-                                        .cohort = {cohort.hand_over_count + 1, cohort.since}});
+  handoff.acquisition_id = held_entry.acquisition_id;
+  handoff.reused_grant = std::make_shared<Granted>(
+      Granted{.lock = waiter_lock,
+              .acquisition_id = held_entry.acquisition_id,
+              .record = held_entry.record,
+              .cas = held_entry.cas,
+              .home = held_entry.home,
+              .incarnation = held_entry.cache_generation.incarnation,
+              .fencing_epoch = held_entry.fence.epoch,
+              .started = held_entry.until.load() - held_entry.lease.load(),
+              .lease = held_entry.lease.load(),
+              .confirmed = false,
+              .cohort = {cohort.hand_over_count + 1, cohort.since}});
   return handoff;
 }
 
 /// Transfers the lock to `lock_request` under a new acquisition id. Rewrites the record if the
 /// current holder is its only entry, and appends a log operation otherwise.
-Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
-                      const std::string& acquisition_id, bool& was_stored) MCL_REQUIRES(own.mutex) {
-  assert(own.record.holds(own.acquisition_id));
-  Server& server = own.lock.server();
-  const HoldStatistics hold_stats = own.lock->stats.hold_stats_after_release(own.record.hold);
+Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_request,
+                      const std::string& acquisition_id, bool& was_stored)
+    MCL_REQUIRES(held_entry.mutex) {
+  assert(held_entry.record.holds(held_entry.acquisition_id));
+  Server& server = held_entry.lock.server();
+  const HoldStatistics hold_stats =
+      held_entry.lock->stats.hold_stats_after_release(held_entry.record.hold);
   Handoff handoff;
   handoff.server = &lock_request.lock.server();
   handoff.acquisition_id = acquisition_id;
   handoff.started = Clock::now();
   handoff.lease = lock_request.lease;
-  Server::Write write{.key = &own.lock->key, .cas = own.cas, .stored = &was_stored};
-  if (own.record.entries.size() == 1) {
+  Server::Write write{
+      .key = &held_entry.lock->key, .cas = held_entry.cas, .may_be_stored = &was_stored};
+  if (held_entry.record.entries.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
     record.hold = hold_stats;
     write.command = Server::Command::cas;
@@ -125,7 +130,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
     entry.end = expiry_filled_at_send;
     write.command = Server::Command::append;
     write.wait = entry.lease;
-    append_handoff_op(write.log_ops, own.acquisition_id, entry);
+    append_handoff_op(write.log_ops, held_entry.acquisition_id, entry);
     if (hold_stats.typical.count() != 0) append_hold_stats_op(write.log_ops, hold_stats);
     handoff.snapshot = server.write_and_read(write);
     handoff.end = handoff.snapshot.end;
@@ -136,40 +141,42 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 
 }  // namespace
 
-bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
+bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
   if (Scheduler::are_stopped_for_exit()) return false;
   // Do not hand over a lock that was reclaimed after a restart or flush. Other holders of a shared
   // lock or semaphore may still be reclaiming their entries. They would mistake the next thread's
   // entry for a lock granted since the restart, and declare their own locks lost.
-  if (own.was_rewritten_after_restart) return false;
-  auto next_waiter = LocalQueue::claim(*own.lock);
+  if (held_entry.was_rewritten_after_restart) return false;
+  auto next_waiter = LocalQueue::claim(*held_entry.lock);
   if (!next_waiter) return false;
 
   const LockRequest& lock_request = next_waiter->lock_request();
-  if (policy.is_entry_reusable() && may_reuse_holder_entry(own, *next_waiter, cohort)) {
-    Handoff handoff = make_handoff_reusing_entry(own, lock_request.lock, cohort);
+  if (policy.is_entry_reusable() && may_reuse_holder_entry(held_entry, *next_waiter, cohort)) {
+    Handoff handoff = make_handoff_reusing_entry(held_entry, lock_request.lock, cohort);
     // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
-    if (!own.is_needed.exchange(false)) return false;
+    if (!held_entry.is_needed.exchange(false)) return false;
     if (!next_waiter->deliver(std::move(handoff)))
-      schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
+      schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes);
     return true;
   }
 
-  for (int tries = 0; tries < max_tries && may_hand_over(own, *next_waiter, cohort); ++tries) {
-    const bool was_holder_only_entry = own.record.entries.size() == 1;
+  for (int tries = 0; tries < max_tries && may_hand_over(held_entry, *next_waiter, cohort);
+       ++tries) {
+    const bool was_holder_only_entry = held_entry.record.entries.size() == 1;
     // Use a new acquisition id for each attempt. If the request gets no response, we remove the
     // entry with that id. Because the id is used for nothing else, that removal cannot affect a
     // lock that the waiter has since acquired by itself.
     const std::string acquisition_id = next_acquisition_id();
     bool was_stored = false;
     try {
-      Handoff handoff = write_handoff(own, lock_request, acquisition_id, was_stored);
-      const auto& found = handoff.record;
-      if (found && found->holds(acquisition_id)) {
+      Handoff handoff = write_handoff(held_entry, lock_request, acquisition_id, was_stored);
+      const auto& new_record = handoff.record;
+      if (new_record && new_record->holds(acquisition_id)) {
         // If no other process is waiting, none can starve, so restart the count and the timer that
         // limit consecutive hand-overs within this process.
-        const bool begins_cohort = lock_request.lock->may_reuse_entry() && found->waiters() == 0;
+        const bool begins_cohort =
+            lock_request.lock->may_reuse_entry() && new_record->waiters() == 0;
         if (!begins_cohort) handoff.cohort = {cohort.hand_over_count + 1, cohort.since};
 
         // If the waiting thread has given up in the meantime, remove the entry that was just
@@ -178,10 +185,11 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
         return true;
       }
-      if (!found || !found->holds(own.acquisition_id)) return false;  // The lock has been lost.
+      if (!new_record || !new_record->holds(held_entry.acquisition_id))
+        return false;  // The lock has been lost.
       // Another client has joined the queue or also holds the lock, so refresh the cached record.
-      own.record = *found;
-      own.cas = handoff.snapshot.lock->cas;
+      held_entry.record = *new_record;
+      held_entry.cas = handoff.snapshot.lock->cas;
       // With several entries, the hand-over is an append, which cannot conflict. It can only have
       // failed because the memcached item is full, so a retry would not help.
       if (!was_holder_only_entry) return false;

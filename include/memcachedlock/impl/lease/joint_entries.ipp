@@ -125,12 +125,12 @@ namespace {
 /// server, which would grant them the lock once the entry there expires.
 bool has_previous_server_stopped(HeldEntry& held_entry) MCL_REQUIRES(held_entry.mutex) {
   Server& server = held_entry.lock.server();
-  if (held_entry.previous_incarnation != 0 &&
-      server.incarnations()->may_run_elsewhere(held_entry.previous_incarnation)) {
+  if (held_entry.incarnation_before_reclaim != 0 &&
+      server.incarnations()->may_run_at_other_address(held_entry.incarnation_before_reclaim)) {
     check_incarnations_async(server);
     return false;
   }
-  held_entry.previous_incarnation = 0;
+  held_entry.incarnation_before_reclaim = 0;
   return true;
 }
 
@@ -220,10 +220,10 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now())});
-  auto second_grant = acquire_second_list_change_entry(
-      RoutedLock(lock.spec(), second_home_server), std::move(holder_label),
-      existing_entry.held_entry.home, {fence, existing_entry.held_entry.until.load()},
-      lease_length);
+  auto second_grant =
+      try_lock_at_other_home_server(RoutedLock(lock.spec(), second_home_server),
+                                    std::move(holder_label), existing_entry.held_entry.home,
+                                    {fence, existing_entry.held_entry.until.load()}, lease_length);
   if (!second_grant) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",

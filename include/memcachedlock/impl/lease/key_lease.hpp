@@ -174,7 +174,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Tracks the owner's reentrant holds on the lease. Guarded by the mutex of the ReentryTable.
   struct Reentry {
     unsigned hold_count = 0;
-    bool is_resuming = false;  ///< A thread of the owner is resuming the reservation.
+    bool is_resuming_reservation = false;  ///< A thread of the owner is resuming the reservation.
   } reentry;
   /// State for diagnosing a thread that waits for a lock which it holds itself
   /// (acquire/self_wait.hpp).

@@ -42,8 +42,8 @@ Clock::time_point KeyLease::held_until() const {
   // expose(), which resets late_renewal_deadline(). If valid_until() were read first, this thread
   // could see the expiry from before the extension together with the reset value, and wrongly
   // conclude that the lease has expired.
-  const auto resumable = renewal_policy_.late_renewal_deadline();
-  return std::max(resumable, valid_until());
+  const auto late_renewal_end = renewal_policy_.late_renewal_deadline();
+  return std::max(late_renewal_end, valid_until());
 }
 
 /// Reads the clock before the expiry. Otherwise a thread that stalls between the two reads could

@@ -88,7 +88,7 @@ class LeaseRenewal {
   // that request was only a read.
   std::uint64_t written_renewal_count_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
-  std::optional<Clock::time_point> first_sent_at_;
+  std::optional<Clock::time_point> first_request_sent_at_;
   Clock::time_point ttl_limited_lease_end_{};
 };
 

@@ -27,7 +27,8 @@ Server::Write LeaseRenewal::next_request() {
   // by an increase of the entry's COUNT, which an unacknowledged write may also have caused. If we
   // mistook that write for ours, we would measure the new lease from now, while waiters measure it
   // from the earlier write and so consider it expired before we do.
-  if (held_entry.unacked_writes > 0 && !first_sent_at_) return {.key = &held_entry.lock->key};
+  if (held_entry.unacked_writes > 0 && !first_request_sent_at_)
+    return {.key = &held_entry.lock->key};
   assert(held_entry.record.includes(held_entry.acquisition_id));
   const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
 
@@ -40,7 +41,7 @@ Server::Write LeaseRenewal::next_request() {
   // `cas` would fail.
   const bool is_cas_likely_to_succeed = held_entry.cas.sent_at != Clock::time_point::min() &&
                                         !held_entry.lock->stats.has_many_holders();
-  const bool needs_rewrite = write_method_ == WriteMethod::rewrite || held_entry.is_alone() ||
+  const bool needs_rewrite = write_method_ == WriteMethod::rewrite || held_entry.is_only_entry() ||
                              held_entry.record.expiry == 0;
   was_last_request_rewrite_ = needs_rewrite || (write_method_ == WriteMethod::any &&
                                                 prefers_rewrite && is_cas_likely_to_succeed);
@@ -94,7 +95,7 @@ Server::Write LeaseRenewal::rewrite_request() {
   request.lifetime = {held_entry.acquisition_id, lease_length_, item_ttl_with_margin(min_ttl)};
   // Omit the TTL's safety margin only for an exclusive lock without waiters. Other kinds of lock
   // keep it, because more holders may join at any time and need the item to outlive their leases.
-  if (held_entry.is_alone() && held_entry.lock->capacity == exclusive)
+  if (held_entry.is_only_entry() && held_entry.lock->capacity == exclusive)
     request.lifetime.item = min_ttl;
   request.lifetime.item =
       std::max(request.lifetime.item, lifetime_that_keeps_expiry(held_entry.record).item);
@@ -121,7 +122,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   const bool was_request_a_write = written_renewal_count_ != 0;
   assert(!was_request_a_write || held_entry.unacked_writes > 0);
   if (was_request_a_write && !snapshot.was_resent) --held_entry.unacked_writes;
-  if (!first_sent_at_) first_sent_at_ = sent_at;
+  if (!first_request_sent_at_) first_request_sent_at_ = sent_at;
 
   auto record = parse_record(snapshot.lock);
   if (!record || !record->holds(held_entry.acquisition_id))
@@ -148,7 +149,8 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   const bool is_write_visible = entry.count >= written_renewal_count_ &&
                                 entry.reserved == is_reservation_ && entry.end >= end &&
                                 entry.allows_lease_of(lease_length_);
-  const bool item_lasts = held_entry.record.item_outlives_entry(entry, was_last_request_rewrite_);
+  const bool does_item_outlive_lease =
+      held_entry.record.item_outlives_entry(entry, was_last_request_rewrite_);
   const bool is_write_newly_visible = is_write_visible && !was_write_visible_;
   was_write_visible_ = is_write_visible;
 
@@ -159,14 +161,14 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   const bool may_stem_from_unacked_write =
       held_entry.unacked_writes > 0 && entry.lease < lease_length_;
   if (is_write_newly_visible && may_stem_from_unacked_write) return Verdict::retry;
-  if (is_write_visible && item_lasts) return Verdict::applied;
+  if (is_write_visible && does_item_outlive_lease) return Verdict::applied;
 
   write_method_ = write_method_for_retry(entry);
   ttl_limited_lease_end_ = {};
   if (is_write_visible && expiry != 0) {
     const milliseconds item_ttl = held_entry.lock.server().clock().time_left(expiry);
     ttl_limited_lease_end_ = std::min<Clock::time_point>(
-        *first_sent_at_ + lease_length_,
+        *first_request_sent_at_ + lease_length_,
         Clock::now() + item_ttl - item_ttl / 100 - std::chrono::seconds(1));
   }
   return Verdict::retry;
@@ -174,9 +176,9 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
 
 bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
   held_entry_->mutex.assert_held();
-  assert(first_sent_at_ && was_write_visible_ &&
+  assert(first_request_sent_at_ && was_write_visible_ &&
          held_entry_->record.holds(held_entry_->acquisition_id));
-  const auto end = *first_sent_at_ + lease_length_;
+  const auto end = *first_request_sent_at_ + lease_length_;
 
   // A response that arrives after the new lease has expired normally means that the lock is lost,
   // because the holder's work was unprotected in between. However, the response still proves that

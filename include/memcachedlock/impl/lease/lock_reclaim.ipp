@@ -24,7 +24,7 @@ using std::chrono::milliseconds;
 /// that is written when the server's hostname points to a new address.
 const ServerMetadata* confirmed_metadata_in(const Snapshot& snapshot) {
   const ServerMetadata* const metadata = metadata_in(snapshot);
-  return metadata != nullptr && metadata->confirmed && !is_repointed_hostname_marker(*metadata)
+  return metadata != nullptr && metadata->confirmed && !is_placeholder_metadata(*metadata)
              ? metadata
              : nullptr;
 }
@@ -43,12 +43,12 @@ bool are_all_entries_reclaimed(const Record& record, const Entry* end, const Sna
 
 /// Returns whether every entry in the record belongs to a holder whose lock was force-released
 /// before the restart, and who has reclaimed it without knowing that. Such an entry has an older
-/// fencing token than ours (`own`) and conflicts with our lock, so we could not have been granted
-/// the lock while it was still held. Holders of the same semaphore do not conflict with us.
-bool were_holders_force_released(const Record& record, const HeldEntry& own) {
-  const Capacity capacity = own.lock->capacity;
+/// fencing token than ours (`held_entry`) and conflicts with our lock, so we could not have been
+/// granted the lock while it was still held. Holders of the same semaphore do not conflict with us.
+bool were_holders_force_released(const Record& record, const HeldEntry& held_entry) {
+  const Capacity capacity = held_entry.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& entry) {
-    return entry.fence && entry.fence < own.fence &&
+    return entry.fence && entry.fence < held_entry.fence &&
            (capacity == exclusive || entry.capacity != capacity);
   });
 }
@@ -75,7 +75,7 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds timeout) {
     requests.push_back({.key = &granted_marker});
     const std::vector<Snapshot> snapshots =
         first_lock.server().write_and_read_all(requests, timeout);
-    const bool has_server_granted_lock = has_granted(snapshots.back());
+    const bool has_server_granted_lock = marker_shows_grant(snapshots.back());
     for (std::size_t index = 0; index < pending.size(); ++index)
       pending[index]->handle_response(snapshots[index], has_server_granted_lock);
   }
@@ -87,27 +87,27 @@ milliseconds LockReclaim::time_left() const {
 }
 
 Entry LockReclaim::entry_to_write() const {
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
-  assert(own.record.includes(own.acquisition_id));
-  Entry entry = *own.record.find(own.acquisition_id);
-  entry.end = own.lock.server().clock().lease_end_time(time_left());
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  assert(held_entry.record.includes(held_entry.acquisition_id));
+  Entry entry = *held_entry.record.find(held_entry.acquisition_id);
+  entry.end = held_entry.lock.server().clock().lease_end_time(time_left());
   entry.has_bounded_flag = entry.is_bounded();
   // Raise the entry's COUNT above any value that unacknowledged writes may have set. Each of them
   // may have been sent twice, and so may have increased COUNT by two.
-  entry.count += 1 + 2 * own.unacked_writes;
+  entry.count += 1 + 2 * held_entry.unacked_writes;
   entry.confirmed = true;
   // If the lock has a named owner, write the fencing token only after the lock has been reclaimed.
   // Otherwise another process with the same owner name could copy and use the token from an entry
   // that turns out to have been written too late.
-  entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
+  entry.fence = entry.owner() == "-" ? held_entry.fence : FencingToken{};
   return entry;
 }
 
 Server::Write LockReclaim::next_request() {
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
-  Server::Write write{.key = &own.lock->key, .incarnation = cache_generation_.incarnation};
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  Server::Write write{.key = &held_entry.lock->key, .incarnation = cache_generation_.incarnation};
   const milliseconds remaining = time_left();
   switch (step_) {
     case Step::create_record:
@@ -118,27 +118,27 @@ Server::Write LockReclaim::next_request() {
       write.cas = replaced_record_cas_;
       write.record = &sent_record_;
       write.lifetime = {
-          own.acquisition_id, remaining,
-          own.lock->capacity == exclusive ? remaining : item_ttl_with_margin(remaining)};
-      own.is_reclaiming.store(true);
-      own.was_rewritten_after_restart = true;
+          held_entry.acquisition_id, remaining,
+          held_entry.lock->capacity == exclusive ? remaining : item_ttl_with_margin(remaining)};
+      held_entry.is_reclaiming.store(true);
+      held_entry.was_rewritten_after_restart = true;
       break;
     case Step::append_entry:
       write.command = Server::Command::append;
       append_compacted_entry(write.log_ops, entry_to_write());
-      own.is_reclaiming.store(true);
-      own.was_rewritten_after_restart = true;
+      held_entry.is_reclaiming.store(true);
+      held_entry.was_rewritten_after_restart = true;
       break;
     case Step::extend_item_expiry:
-      sent_record_ = own.record;
+      sent_record_ = held_entry.record;
       write.command = Server::Command::cas;
       write.record = &sent_record_;
       write.lifetime.item = item_ttl_with_margin(remaining);
-      write.cas = own.cas;
+      write.cas = held_entry.cas;
       break;
     case Step::write_token:
       write.command = Server::Command::append;
-      append_fence_op(write.log_ops, own.acquisition_id, own.fence);
+      append_fence_op(write.log_ops, held_entry.acquisition_id, held_entry.fence);
       break;
     case Step::read:
       break;
@@ -147,13 +147,13 @@ Server::Write LockReclaim::next_request() {
 }
 
 void LockReclaim::handle_response(const Snapshot& snapshot, bool has_server_granted_lock) {
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
   // If the item matches what we wrote, the response omits its value, so use our own copy.
   auto record =
       snapshot.matches_sent_value ? std::optional(sent_record_) : parse_record(snapshot.lock);
   cache_generation_ = CacheGeneration::of(snapshot);
-  if (record && record->includes(own.acquisition_id))
+  if (record && record->includes(held_entry.acquisition_id))
     return handle_own_entry(*std::move(record), snapshot, has_server_granted_lock);
 
   // The entry is missing. If the server was not restarted or flushed, an operator has
@@ -161,7 +161,7 @@ void LockReclaim::handle_response(const Snapshot& snapshot, bool has_server_gran
   // lease has expired, the key may have had another holder. In each case the lock is lost
   // (PROTOCOL.md, "Rules of restarts").
   const bool is_reclaim_forbidden =
-      !own.may_reclaim.load() || own.cache_generation.has_same_metadata_id(snapshot);
+      !held_entry.may_reclaim.load() || held_entry.cache_generation.has_same_metadata_id(snapshot);
   if (is_reclaim_forbidden || has_server_granted_lock || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
@@ -176,9 +176,9 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
   }
   if (!record) return back_off_for_blocking_entry();
 
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
-  const Entry& entry = *own.record.find(own.acquisition_id);
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
   const bool is_held_by_same_owner =
       entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (is_held_by_same_owner && !record->entries.front().fence) {
@@ -197,7 +197,7 @@ void LockReclaim::choose_write_step(const std::optional<Record>& record, const S
   const bool has_room = is_held_by_same_owner || record->has_room_for(entry.capacity);
   step_ = has_room ? Step::append_entry : Step::replace_record;
   replaced_record_cas_ = snapshot.lock->cas;
-  if (!has_room && !were_holders_force_released(*record, own)) back_off_for_blocking_entry();
+  if (!has_room && !were_holders_force_released(*record, held_entry)) back_off_for_blocking_entry();
 }
 
 /// Called when another client's entry prevents the lock from being reclaimed. Backs off and reads
@@ -213,68 +213,70 @@ void LockReclaim::back_off_for_blocking_entry() {
 
 void LockReclaim::handle_own_entry(Record record, const Snapshot& snapshot,
                                    bool has_server_granted_lock) {
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
-  own.record = std::move(record);
-  own.cas = snapshot.lock->cas;
-  const Entry* const entry = own.record.find(own.acquisition_id);
-  if (!own.is_reclaiming.load()) {
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  held_entry.record = std::move(record);
+  held_entry.cas = snapshot.lock->cas;
+  const Entry* const entry = held_entry.record.find(held_entry.acquisition_id);
+  if (!held_entry.is_reclaiming.load()) {
     // No reclaim is in progress: either the server never lost the entry, or the last step of the
     // reclaim has just written the fencing token.
-    own.cache_generation = cache_generation_;
-    outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
+    held_entry.cache_generation = cache_generation_;
+    outcome_ =
+        held_entry.record.holds(held_entry.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
   } else if (has_server_granted_lock || time_left().count() == 0) {
     // Another client may have held the lock. Either the server has granted a lock since the restart
     // or flush, or our lease has expired, after which new clients no longer wait for it.
     outcome_ = Outcome::lost;
-  } else if (!own.record.holds(own.acquisition_id) ||
-             !are_all_entries_reclaimed(own.record, entry, snapshot)) {
+  } else if (!held_entry.record.holds(held_entry.acquisition_id) ||
+             !are_all_entries_reclaimed(held_entry.record, entry, snapshot)) {
     back_off_for_blocking_entry();
-  } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
+  } else if (held_entry.record.expiry != 0 && held_entry.record.expiry < entry->end) {
     step_ = Step::extend_item_expiry;
   } else {
     complete_reclaim();
   }
 
-  if (outcome_ == Outcome::lost && !own.record.holds(own.acquisition_id))
-    schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
+  if (outcome_ == Outcome::lost && !held_entry.record.holds(held_entry.acquisition_id))
+    schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes);
 }
 
 void LockReclaim::complete_reclaim() {
-  HeldEntry& own = *held_entry_;
-  own.mutex.assert_held();
-  assert(own.is_reclaiming.load() && own.record.holds(own.acquisition_id));
-  if (!own.lock.server().incarnations()->may_run_elsewhere(own.previous_incarnation))
-    own.previous_incarnation = own.cache_generation.incarnation;
-  own.cache_generation = cache_generation_;
-  own.is_reclaiming.store(false);
-  if (own.record.find(own.acquisition_id)->fence) {
+  HeldEntry& held_entry = *held_entry_;
+  held_entry.mutex.assert_held();
+  assert(held_entry.is_reclaiming.load() && held_entry.record.holds(held_entry.acquisition_id));
+  if (!held_entry.lock.server().incarnations()->may_run_at_other_address(
+          held_entry.incarnation_before_reclaim))
+    held_entry.incarnation_before_reclaim = held_entry.cache_generation.incarnation;
+  held_entry.cache_generation = cache_generation_;
+  held_entry.is_reclaiming.store(false);
+  if (held_entry.record.find(held_entry.acquisition_id)->fence) {
     outcome_ = Outcome::reclaimed;
   } else {
     step_ = Step::write_token;
   }
 }
 
-Release release_after_reclaim(HeldEntry& own) {
-  if (!own.is_reclaiming.load()) {
-    const Release outcome = own.release();
-    if (outcome != Release::lost || !own.may_reclaim.load()) return outcome;
+Release release_after_reclaim(HeldEntry& held_entry) {
+  if (!held_entry.is_reclaiming.load()) {
+    const Release outcome = held_entry.release();
+    if (outcome != Release::lost || !held_entry.may_reclaim.load()) return outcome;
   }
 
-  LockReclaim reclaim(own);
+  LockReclaim reclaim(held_entry);
   try {
     LockReclaim::run({&reclaim, 1}, Server::no_limit);
   } catch (const Error&) {
-    if (own.is_reclaiming.load()) throw;
+    if (held_entry.is_reclaiming.load()) throw;
   }
 
-  if (reclaim.outcome() == LockReclaim::Outcome::reclaimed) return own.release();
+  if (reclaim.outcome() == LockReclaim::Outcome::reclaimed) return held_entry.release();
   // No entry was written to the server, so there is nothing to remove.
-  if (!own.is_reclaiming.load()) return Release::lost;
+  if (!held_entry.is_reclaiming.load()) return Release::lost;
 
   // The entry was written again after a restart or flush, but the lock could not be reclaimed.
   if (reclaim.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
-  (void)own.release();
+  (void)held_entry.release();
   return Release::lost;
 }
 

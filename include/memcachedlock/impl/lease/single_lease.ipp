@@ -240,7 +240,7 @@ bool SingleLease::may_batch_removal(const ReleaseCall& call, Await await) {
   const MutexLock lock(held_entry.mutex);
   // A release that need not wait for its response is cheaper than a batched one.
   if (await == Await::if_contended && held_entry.can_release_without_waiting()) return false;
-  return held_entry.is_alone() && !LocalQueue::has(spec());
+  return held_entry.is_only_entry() && !LocalQueue::has(spec());
 }
 
 /// Removes eligible entries in batches. The caller individually releases each key that is left
@@ -461,7 +461,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   for (const RenewalCall& call : calls) entries.push_back(&call.replica->first_entry());
   std::vector<Renewal> renewals;
   renewals.reserve(calls.size());
-  std::vector<Renewal*> open;
+  std::vector<Renewal*> batched_renewals;
 
   // A released lock must not be renewed. A release changes the lease's state before it locks the
   // entry, so either may_renew() sees the release or the release waits for this renewal.
@@ -475,11 +475,11 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
     renewals.push_back(
         {&lease.entries_.first(), LeaseRenewal(lease.first_entry(), lease_length, kind)});
     if (lease.entries_.has_only_first_entry() && !needs_longer_lease && lease.may_renew(kind)) {
-      open.push_back(&renewals.back());
+      batched_renewals.push_back(&renewals.back());
     }
   }
 
-  renew_in_shared_round_trips(std::move(open), Server::no_limit, max_tries);
+  renew_in_shared_round_trips(std::move(batched_renewals), Server::no_limit, max_tries);
   for (std::size_t index = 0; index < calls.size(); ++index) {
     calls[index].was_renewed = renewals[index].outcome == RenewalOutcome::done;
   }

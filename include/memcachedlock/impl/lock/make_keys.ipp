@@ -49,10 +49,10 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
 
   // Sort the keys by memcached item name and drop duplicates. All clients then lock keys in the
   // same order, so sets cannot deadlock.
-  std::map<std::string, Key> by_item;
+  std::map<std::string, Key> keys_by_item_name;
   std::erase_if(keys, [&](const std::string& key) {
     const Key name(cluster->options().prefix, options.scope, key);
-    return !by_item.try_emplace(name.item(), name).second;
+    return !keys_by_item_name.try_emplace(name.item(), name).second;
   });
   if (keys.size() > LockSet::max_keys) {
     throw InvalidKey(fmt::format("too many keys for a multi-key lock: {}, but the limit is {}",
@@ -67,8 +67,8 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   if (first_lease.is_provisional) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();
-  *set = {SmallArray<SharedSpec>(by_item.size()), true};
-  std::ranges::transform(by_item, set->specs.begin(), [&](auto& one) {
+  *set = {SmallArray<SharedSpec>(keys_by_item_name.size()), true};
+  std::ranges::transform(keys_by_item_name, set->specs.begin(), [&](auto& one) {
     return std::make_shared<const LockSpec>(cluster, std::move(one.second), options, type,
                                             first_lease);
   });

@@ -192,7 +192,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
   } catch (const std::exception& error) {
     lease->remove_async();
     if (const auto* const thread_error = dynamic_cast<const std::system_error*>(&error))
-      raise_no_thread(lock_, *thread_error);
+      raise_no_renewal_thread(lock_, *thread_error);
     throw;
   }
   succeed(lease);

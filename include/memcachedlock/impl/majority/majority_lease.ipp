@@ -33,12 +33,12 @@ void remove_all_async(const Replicas& replicas) noexcept {
 }  // namespace
 
 Clock::time_point quorum_valid_until(const Replicas& replicas) {
-  std::array<Clock::time_point, max_replicas> ends{};
-  std::ranges::transform(replicas, ends.begin(), [](const auto& replica) {
+  std::array<Clock::time_point, max_replicas> expiry_times{};
+  std::ranges::transform(replicas, expiry_times.begin(), [](const auto& replica) {
     return is_replica_held(replica) ? replica->valid_until() : Clock::time_point{};
   });
-  std::ranges::sort(ends);
-  return ends[max_replicas / 2];
+  std::ranges::sort(expiry_times);
+  return expiry_times[max_replicas / 2];
 }
 
 /// Acquires the key at the third server for a client that already holds the other two, so that the
@@ -72,9 +72,10 @@ class MajorityLease::Repair final : public BackgroundOperation {
         if (lease_->renewal_policy().has_auto_renewal())
           replica_->renew_until(lease_->renewal_policy().limit());
       }
-      const Admission now = spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
-                                                    spec_->options.timeout, RestartGuard::strict);
-      if (now.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
+      const Admission admission =
+          spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
+                                  spec_->options.timeout, RestartGuard::strict);
+      if (admission.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const std::exception&) {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();

@@ -26,8 +26,8 @@ class HandshakeThrottle {
   /// Permission to run one handshake. Destroy it when the handshake is over.
   using Permit = std::unique_ptr<HandshakeThrottle, ReleasePermit>;
 
-  static constexpr std::chrono::milliseconds initial_max_backoff{500};
-  static constexpr std::chrono::milliseconds max_backoff_cap{2'000};
+  static constexpr std::chrono::milliseconds initial_backoff_window{500};
+  static constexpr std::chrono::milliseconds max_backoff_window{2'000};
 
   enum class Priority {
     urgent,   ///< Never waits.
@@ -44,7 +44,7 @@ class HandshakeThrottle {
   Mutex mutex_;
   unsigned handshakes_in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.
-  std::chrono::milliseconds backoff_window_ MCL_GUARDED_BY(mutex_) = initial_max_backoff;
+  std::chrono::milliseconds backoff_window_ MCL_GUARDED_BY(mutex_) = initial_backoff_window;
   Clock::time_point backoff_until_ MCL_GUARDED_BY(mutex_){};
   Clock::time_point next_optional_handshake_at_ MCL_GUARDED_BY(mutex_){};
 };

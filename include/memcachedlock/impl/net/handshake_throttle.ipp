@@ -23,7 +23,7 @@ HandshakeThrottle::Permit HandshakeThrottle::try_begin(Priority priority, Clock:
 void HandshakeThrottle::note_timeout(Clock::time_point now) {
   const MutexLock lock(mutex_);
   backoff_until_ = now + random_time_below(backoff_window_);
-  backoff_window_ = std::min(2 * backoff_window_, max_backoff_cap);
+  backoff_window_ = std::min(2 * backoff_window_, max_backoff_window);
 }
 
 void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_point now) {
@@ -31,7 +31,7 @@ void HandshakeThrottle::note_success(Clock::time_point start_time, Clock::time_p
   const MutexLock lock(mutex_);
   next_optional_handshake_at_ = now + delay_to_handshake_time_ratio * (now - start_time);
   backoff_until_ = {};
-  backoff_window_ = initial_max_backoff;
+  backoff_window_ = initial_backoff_window;
 }
 
 }  // namespace memcachedlock::detail

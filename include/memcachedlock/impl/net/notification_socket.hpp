@@ -81,13 +81,13 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
 
   /// Tells a holder that a waiter is queued behind it, which saves the holder a round trip when it
   /// releases the lock. Does not block.
-  void notify_of_waiter(const Entry& holder);
+  void notify_holder_of_waiter(const Entry& holder);
   /// Returns whether the holder with this acquisition id was told since the last call that a waiter
   /// is queued behind it.
   [[nodiscard]] bool take_waiter_notice(const std::string& holder_id);
 
   /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
-  [[nodiscard]] bool is_off() const { return is_disabled_; }
+  [[nodiscard]] bool is_disabled() const { return is_disabled_; }
   /// Whether other processes can notify this one. Always false before the first address() call. If
   /// the socket fails or this host's address changes, a later address() call opens a new socket, at
   /// most once every 5 s.
@@ -97,12 +97,14 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
     return is_open() && unreliability_score_.load() < unreliability_threshold;
   }
   /// Records that a notification has arrived.
-  void note_notified();
+  void note_notification_received();
   /// Records that a waiter discovered its grant by polling, so the notification was missed.
   void note_missed_notification();
   /// Returns how many notifications have arrived, since the last call, for waiters that had already
   /// stopped waiting.
-  [[nodiscard]] unsigned take_late_count() { return late_notification_count_.exchange(0); }
+  [[nodiscard]] unsigned take_late_notification_count() {
+    return late_notification_count_.exchange(0);
+  }
 
   /// A thread that is waiting for a notification. Only one of these threads reads the socket at a
   /// time, and it delivers the notifications for the others too.

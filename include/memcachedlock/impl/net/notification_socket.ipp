@@ -313,7 +313,7 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
   }
 }
 
-void NotificationSocket::notify_of_waiter(const Entry& holder) {
+void NotificationSocket::notify_holder_of_waiter(const Entry& holder) {
   if (belongs_to_this_process(holder.acquisition_id)) {
     record_waiter_notice(holder.acquisition_id);
   } else if (!is_disabled_) {
@@ -363,7 +363,7 @@ void NotificationSocket::note_missed_notification() {
   if (unreliability_score_.load() < max_unreliability_score) unreliability_score_.fetch_add(2);
 }
 
-void NotificationSocket::note_notified() {
+void NotificationSocket::note_notification_received() {
   if (unreliability_score_.load() > 0) unreliability_score_.fetch_sub(1);
 }
 
@@ -429,7 +429,7 @@ void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
       continue;
     }
     // The waiter no longer exists, but the late message still shows that notifications get through.
-    note_notified();
+    note_notification_received();
     late_notification_count_.fetch_add(1);
   }
 }

@@ -16,7 +16,7 @@ struct Resolved {
   /// The name at the end of the CNAME chain. May be empty.
   std::string canonical_name = {};
   /// False if this result comes from the cache.
-  bool is_current = true;
+  bool is_fresh = true;
 };
 
 /// Resolves `host` without using the cache. getaddrinfo() has no timeout, so it runs on a separate

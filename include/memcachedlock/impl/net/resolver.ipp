@@ -224,7 +224,7 @@ Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit
     if (response && !response->addresses.empty()) return *std::move(response);
   } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }
-  return {cached_result->addresses, cached_result->canonical_name, /*is_current=*/false};
+  return {cached_result->addresses, cached_result->canonical_name, /*is_fresh=*/false};
 }
 
 }  // namespace memcachedlock::detail

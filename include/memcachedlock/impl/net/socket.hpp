@@ -35,7 +35,7 @@ class RawSocket {
   /// Like receive(), but does not block, so it may append nothing.
   bool receive_now(std::string& text);
   /// Whether the server has neither sent anything nor closed the connection. Does not wait.
-  [[nodiscard]] bool is_quiet() noexcept;
+  [[nodiscard]] bool is_open_and_idle() noexcept;
 
   [[nodiscard]] int descriptor() const noexcept { return descriptor_.get(); }
   [[nodiscard]] CertificateExpiry certificate_expiry() const {

@@ -72,8 +72,7 @@ std::pair<std::string, Descriptor> connect_to_any(const std::vector<std::string>
 
 std::string first_reachable_address(const Resolved& dns_result, std::uint16_t port,
                                     Clock::time_point deadline) {
-  if (dns_result.is_current && dns_result.addresses.size() == 1)
-    return dns_result.addresses.front();
+  if (dns_result.is_fresh && dns_result.addresses.size() == 1) return dns_result.addresses.front();
   return connect_to_any(dns_result.addresses, port, deadline).first;
 }
 
@@ -162,7 +161,7 @@ bool RawSocket::receive(std::string& text, Clock::time_point deadline) {
   return text.size() > initial_size;
 }
 
-bool RawSocket::is_quiet() noexcept try {
+bool RawSocket::is_open_and_idle() noexcept try {
   std::string text;
   return receive_now(text) && text.empty();
 } catch (const std::exception&) {
@@ -177,7 +176,7 @@ std::string reachable_address(const std::string& host, std::uint16_t port, milli
   } catch (const Failure&) {
     // The cached addresses failed, so wait for a fresh DNS response below. A background thread does
     // not wait, because it will retry soon.
-    if (dns_result.is_current || Scheduler::is_background()) throw;
+    if (dns_result.is_fresh || Scheduler::is_background()) throw;
   }
   const auto retry_deadline = Clock::now() + limit;
   return first_reachable_address(resolve(host, limit), port, retry_deadline);

@@ -44,7 +44,9 @@ class TlsRelay {
   }
 
   /// Whether the relay has accepted libmemcached's connection.
-  [[nodiscard]] bool has_accepted() const noexcept { return has_accepted_connection_.load(); }
+  [[nodiscard]] bool has_accepted_connection() const noexcept {
+    return has_accepted_connection_.load();
+  }
 
   enum class Until { sent, responded };
   /// The maximum payload of a TLS record, in bytes. A request passed to forward_request() must not

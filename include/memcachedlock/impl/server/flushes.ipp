@@ -46,7 +46,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   // version updates the metadata first. A longer lease in the legacy item must therefore be theirs.
   const bool has_longer_legacy_lease =
       legacy_epoch && (metadata == nullptr || legacy_epoch->max_lease > metadata->max_lease);
-  tracker.note_flushes(
+  tracker.note_flush_count(
       flushes, has_longer_legacy_lease ? legacy_epoch->max_lease : std::chrono::milliseconds(0));
 }
 

@@ -51,7 +51,7 @@ void update_marker(Server& server, std::string_view key, std::string_view name,
 }  // namespace
 
 bool write_granted_marker(Server& server, std::string_view key, const Admission& admission) {
-  if (!admission.needs_marker) return true;
+  if (!admission.needs_granted_marker) return true;
 
   const CacheGeneration& cache_generation = admission.cache_generation;
   const std::string marker_text = granted_marker_text(cache_generation.metadata_id);
@@ -66,7 +66,7 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
   return true;
 }
 
-bool has_granted(const Snapshot& marker) {
+bool marker_shows_grant(const Snapshot& marker) {
   return marker.lock &&
          granted_marker_matches(marker.lock->value, CacheGeneration::of(marker).metadata_id);
 }
@@ -75,22 +75,23 @@ Key granted_marker_key(const std::string& prefix) {
   return Key::from_item(prefix, prefix + std::string(granted_marker_name)).value();
 }
 
-void note_earlier_lease(Server& server, std::string_view key, std::uint64_t metadata_id,
-                        milliseconds lease, MarkerWriterRole role) {
+void write_earlier_lease_marker(Server& server, std::string_view key, std::uint64_t metadata_id,
+                                milliseconds lease, MarkerWriterRole role) {
   const MarkerValue new_value{metadata_id, static_cast<std::uint64_t>(lease.count())};
-  update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& old_value) {
-    const bool needs_write = old_value && old_value->subject == metadata_id
-                                 ? old_value->number < new_value.number
-                                 : role == MarkerWriterRole::creator;
-    return needs_write ? std::optional(new_value) : std::nullopt;
-  });
+  update_marker(server, key, earlier_lease_marker_name,
+                [&](const std::optional<MarkerValue>& old_value) {
+                  const bool needs_write = old_value && old_value->metadata_id_or_cas == metadata_id
+                                               ? old_value->number < new_value.number
+                                               : role == MarkerWriterRole::creator;
+                  return needs_write ? std::optional(new_value) : std::nullopt;
+                });
 }
 
-std::optional<milliseconds> earlier_lease(Server& server, std::string_view key,
-                                          std::uint64_t metadata_id) {
+std::optional<milliseconds> read_earlier_lease_marker(Server& server, std::string_view key,
+                                                      std::uint64_t metadata_id) {
   const auto marker =
-      parse_marker(write_and_read_marker(server, {.key = earlier_marker_name}, key));
-  if (!marker || marker->subject != metadata_id) return std::nullopt;
+      parse_marker(write_and_read_marker(server, {.key = earlier_lease_marker_name}, key));
+  if (!marker || marker->metadata_id_or_cas != metadata_id) return std::nullopt;
   return milliseconds(marker->number);
 }
 
@@ -99,7 +100,8 @@ void write_unconfirmed_marker(Server& server, std::string_view key, std::uint64_
   const MarkerValue new_value{cas, static_cast<std::uint64_t>(time)};
   update_marker(
       server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& old_value) {
-        return old_value && old_value->subject == cas ? std::nullopt : std::optional(new_value);
+        return old_value && old_value->metadata_id_or_cas == cas ? std::nullopt
+                                                                 : std::optional(new_value);
       });
 }
 

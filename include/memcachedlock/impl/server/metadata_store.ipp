@@ -64,7 +64,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     // fencing epoch, because new metadata must start from the same epoch. Also create the item that
     // stores the flush count for detect_flush().
     const std::string new_legacy_value =
-        LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
+        LegacyEpochItem{reading.time_based_fencing_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{{{.key = legacy_epoch_key,
                                                       .command = Command::add,
                                                       .value = new_legacy_value,

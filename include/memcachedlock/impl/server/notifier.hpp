@@ -19,7 +19,7 @@ class Notifier {
       : socket_(socket), options_(options), server_(server) {}
 
   [[nodiscard]] NotificationSocket& socket() const noexcept { return socket_; }
-  [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_off(); }
+  [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_disabled(); }
   /// Tells each holder in `record` that it now has the lock, unless that holder has already
   /// confirmed getting the lock or has the acquisition id `excluded_id`. `snapshot` is the read
   /// that returned the record.

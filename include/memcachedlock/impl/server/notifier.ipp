@@ -17,7 +17,7 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
       grant.metadata_id = snapshot.metadata->parsed->id;
       grant.metadata_cas = snapshot.metadata->cas.id;
     }
-    grant.alone = record.entries.size() == 1;
+    grant.is_only_entry = record.entries.size() == 1;
 
     // Send the holder only its own entry. The full record would reveal the other waiters'
     // acquisition ids on the network, and anyone who knows a waiter's id can forge a grant notice
@@ -32,9 +32,9 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
 }
 
 void Notifier::note_grant(GrantKind kind, bool by_datagram) const {
-  if (by_datagram) socket_.note_notified();
+  if (by_datagram) socket_.note_notification_received();
   if (kind == GrantKind::found) socket_.note_missed_notification();
-  notify_grant(options_, server_, kind, socket_.take_late_count());
+  notify_grant(options_, server_, kind, socket_.take_late_notification_count());
 }
 
 }  // namespace memcachedlock::detail

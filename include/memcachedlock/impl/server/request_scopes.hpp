@@ -46,7 +46,7 @@ class CallerScope {
   /// Starts the background requests (probes) that detect when a server with an open circuit breaker
   /// has recovered. The thread's innermost scope schedules them. Does nothing for a fail-closed
   /// caller.
-  static void ensure_probe(Server& server) noexcept;
+  static void ensure_recovery_probe(Server& server) noexcept;
 
  private:
   virtual void start_probe(Server& /*server*/) const noexcept {}

@@ -31,7 +31,7 @@ CallerKind CallerScope::current() noexcept {
                                            : CallerKind::fail_closed;
 }
 
-void CallerScope::ensure_probe(Server& server) noexcept {
+void CallerScope::ensure_recovery_probe(Server& server) noexcept {
   if (current() != CallerKind::fail_closed) innermost_caller_scope->start_probe(server);
 }
 

@@ -37,7 +37,7 @@ struct Admission {
   /// Whether the caller must call write_granted_marker() once it has the lock. That marker stops
   /// holders from before a restart or flush from restoring their locks, so this flag stays false
   /// during the restart pause, even if this client may already lock.
-  bool needs_marker = false;
+  bool needs_granted_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server metadata, if it was read
 };
 
@@ -74,7 +74,7 @@ class RestartTracker {
   /// earlier library versions. The flush count is needed to recognize metadata that has survived a
   /// flush and needs a new id. Since 1.6.25, memcached may keep an item that is read during
   /// `flush_all`, although it drops the locks.
-  void note_flushes(std::uint64_t flushes, std::chrono::milliseconds legacy_max_lease);
+  void note_flush_count(std::uint64_t flushes, std::chrono::milliseconds legacy_max_lease);
   /// Whether the server was flushed after `metadata` was created. `flushes` is the server's current
   /// flush count.
   [[nodiscard]] static bool predates_last_flush(const ServerMetadata& metadata,
@@ -94,10 +94,10 @@ class RestartTracker {
                                              std::uint64_t highest_peer_epoch) const;
   /// Returns `metadata` with its id, fencing epoch or longest lease corrected, or nullopt if it
   /// needs no correction.
-  [[nodiscard]] std::optional<ServerMetadata> corrected(const ServerMetadata& metadata,
-                                                        std::uint64_t cas,
-                                                        std::chrono::milliseconds lease,
-                                                        std::uint64_t incarnation) const;
+  [[nodiscard]] std::optional<ServerMetadata> corrected_metadata(const ServerMetadata& metadata,
+                                                                 std::uint64_t cas,
+                                                                 std::chrono::milliseconds lease,
+                                                                 std::uint64_t incarnation) const;
   /// Records the server metadata that was just read. If it shows that the server was restarted or
   /// flushed since the last call, returns how long the holders of the erased locks may still
   /// believe that they hold them.
@@ -172,7 +172,7 @@ class RestartTracker {
   ObservedState copy_observed_state() const;
   void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(atfork_mutex);
   void estimate_generation_start() MCL_REQUIRES(atfork_mutex);
-  [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds max_pause) const
+  [[nodiscard]] Clock::time_point restart_pause_end(std::chrono::milliseconds max_pause) const
       MCL_REQUIRES(atfork_mutex);
 
   const std::chrono::milliseconds restart_window_;
@@ -180,7 +180,8 @@ class RestartTracker {
   Clock::time_point metadata_last_seen_at_ MCL_GUARDED_BY(atfork_mutex){};
   // The id that the server metadata had when this client last learned that a lock was granted.
   std::uint64_t metadata_id_at_last_grant_ MCL_GUARDED_BY(atfork_mutex) = 0;
-  ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);  // the server's last reported time and uptime
+  ClockReading last_clock_reading_
+      MCL_GUARDED_BY(atfork_mutex);  // the server's last reported time and uptime
   ObservedState observed_state_ MCL_GUARDED_BY(atfork_mutex);
 };
 

@@ -3,9 +3,9 @@
 //
 // The time from one restart or flush to the next is a cache generation, which is identified by the
 // id of the server metadata. On the fast path, is_current() confirms that nothing has changed.
-// Otherwise Cluster writes the result of make_metadata() or corrected(), and passes the metadata
-// that it reads back to observe(). If the client knew another id, locks may have been erased while
-// their holders are still working.
+// Otherwise Cluster writes the result of make_metadata() or corrected_metadata(), and passes the
+// metadata that it reads back to observe(). If the client knew another id, locks may have been
+// erased while their holders are still working.
 //
 // decide() protects those holders in two ways. The short restart pause gives running holders time
 // to restore their locks. The longer restart guard lasts as long as the acquire's own lease, and
@@ -76,7 +76,7 @@ RestartTracker::ObservedState RestartTracker::copy_observed_state() const {
   return observed_state_;
 }
 
-void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds legacy_max_lease) {
+void RestartTracker::note_flush_count(std::uint64_t flushes, milliseconds legacy_max_lease) {
   const MutexLock lock(atfork_mutex);
   ObservedState& observed = observed_state_;
   observed.flushes = flushes;
@@ -87,8 +87,8 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds legacy_max
 void RestartTracker::note_reading(const ClockReading& reading) {
   const MutexLock lock(atfork_mutex);
   // Ignore a reading that arrives out of order, because it may date from before a restart.
-  if (reading.sent_at < reading_.sent_at) return;
-  reading_ = reading;
+  if (reading.sent_at < last_clock_reading_.sent_at) return;
+  last_clock_reading_ = reading;
   estimate_generation_start();
 }
 
@@ -128,8 +128,9 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest_known_lease,
   // A fencing token consists of the epoch and a CAS id. CAS ids start over when the server
   // restarts, so the epoch must increase. If the epoch item of earlier library versions still
   // exists, the server has not restarted since it was written, so its value is still valid.
-  const std::uint64_t base_epoch =
-      reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
+  const std::uint64_t base_epoch = reading.legacy_fencing_epoch != 0
+                                       ? reading.legacy_fencing_epoch
+                                       : reading.time_based_fencing_epoch();
   metadata.fencing_epoch =
       std::max({base_epoch, observed.fencing_epoch + 1, highest_peer_epoch + 2});
   metadata.fencing_epoch = std::min(metadata.fencing_epoch, ServerMetadata::max_fencing_epoch);
@@ -139,9 +140,10 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest_known_lease,
   return metadata;
 }
 
-std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& metadata,
-                                                        std::uint64_t cas, milliseconds lease,
-                                                        std::uint64_t incarnation) const {
+std::optional<ServerMetadata> RestartTracker::corrected_metadata(const ServerMetadata& metadata,
+                                                                 std::uint64_t cas,
+                                                                 milliseconds lease,
+                                                                 std::uint64_t incarnation) const {
   const ObservedState observed = copy_observed_state();
   ServerMetadata new_metadata = metadata;
   new_metadata.max_lease = std::max({observed.max_lease, lease, metadata.max_lease});
@@ -170,7 +172,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& me
 bool RestartTracker::needs_last_flush_time(const ServerMetadata& metadata) const {
   const MutexLock lock(atfork_mutex);
   return observed_state_.id == 0 && metadata_id_at_last_grant_ != metadata.id &&
-         reading_.uptime >= min_uptime_without_pause.count();
+         last_clock_reading_.uptime >= min_uptime_without_pause.count();
 }
 
 std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found, std::uint64_t cas,
@@ -192,7 +194,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
     // acquire a key before its holder has restored the lock.
     observed_state_.may_have_lost_locks =
         knew_previous_metadata ||
-        !has_long_uptime_without_flush(found, incarnation, reading_, last_flush);
+        !has_long_uptime_without_flush(found, incarnation, last_clock_reading_, last_flush);
   }
 
   // A lower epoch would make fencing tokens decrease.
@@ -211,7 +213,7 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
     // Remember that this client used the server before this restart or flush, because it must then
     // wait for a full lease under RestartGuard::known. A client that saw the previous metadata only
     // during that generation's restart pause is still treated as a new client.
-    if (metadata_last_seen_at_ >= end_of_pause(restart_window_))
+    if (metadata_last_seen_at_ >= restart_pause_end(restart_window_))
       observed_state_.used_earlier_generation = true;
     observed_state_.previous_metadata_ids.at(observed_state_.previous_metadata_count++ %
                                              observed_state_.previous_metadata_ids.size()) =
@@ -235,16 +237,17 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
 /// already existed while the client still saw the previous one. The address then probably leads to
 /// a different server, whose metadata age does not show when the locks were lost.
 void RestartTracker::estimate_generation_start() {
-  if (reading_.incarnation() != observed_state_.incarnation ||
-      reading_.time <= observed_state_.created_at)
+  if (last_clock_reading_.incarnation() != observed_state_.incarnation ||
+      last_clock_reading_.time <= observed_state_.created_at)
     return;
 
   // Cap the age, because a larger one could overflow the clock's nanoseconds.
   constexpr std::chrono::seconds max_metadata_age = std::chrono::hours(24 * 365);
   constexpr std::chrono::seconds max_clock_rounding{2};
   const Clock::time_point created_at =
-      reading_.received_at -
-      std::min(std::chrono::seconds(reading_.time - observed_state_.created_at), max_metadata_age);
+      last_clock_reading_.received_at -
+      std::min(std::chrono::seconds(last_clock_reading_.time - observed_state_.created_at),
+               max_metadata_age);
   if (!observed_state_.used_earlier_generation ||
       created_at - max_clock_rounding > observed_state_.previous_metadata_last_seen_at)
     observed_state_.generation_start = std::min(observed_state_.generation_start, created_at);
@@ -253,7 +256,7 @@ void RestartTracker::estimate_generation_start() {
 /// Returns when the restart pause ends, which is at most `max_pause` after the generation's start.
 /// Returns a time in the past if no locks can have been lost, or if any client has already been
 /// granted a new lock, because earlier holders may then no longer restore theirs.
-Clock::time_point RestartTracker::end_of_pause(milliseconds max_pause) const {
+Clock::time_point RestartTracker::restart_pause_end(milliseconds max_pause) const {
   if (!observed_state_.may_have_lost_locks || observed_state_.has_granted_lock) return {};
   return observed_state_.generation_start + std::min(pause, max_pause);
 }
@@ -268,7 +271,8 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 
   // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
   // until the time reserved for that (the restart pause) is over.
-  admission.needs_marker = !observed_state_.has_granted_lock && now >= end_of_pause(pause);
+  admission.needs_granted_marker =
+      !observed_state_.has_granted_lock && now >= restart_pause_end(pause);
   admission.is_after_restart_or_flush =
       observed_state_.used_earlier_generation || was_created_after_flush(observed_state_.id);
 
@@ -279,7 +283,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
       guard == RestartGuard::pause ||
       (guard == RestartGuard::known && !observed_state_.used_earlier_generation);
   if (admission.is_restart_pause) {
-    admission.retry_at = end_of_pause(restart_window_);
+    admission.retry_at = restart_pause_end(restart_window_);
   } else {
     // An acquire waits for the duration of its own lease, but no longer than `max_erased_lease`,
     // the longest lease that the restart or flush can have erased. That limit is set when the first

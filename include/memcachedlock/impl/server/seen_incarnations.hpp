@@ -59,7 +59,7 @@ class SeenIncarnations {
   }
   /// Whether the memcached process `id` may still be running at an address other than the one that
   /// the newest connection reached.
-  [[nodiscard]] bool may_run_elsewhere(std::uint64_t id) const {
+  [[nodiscard]] bool may_run_at_other_address(std::uint64_t id) const {
     const auto history = current_history();
     return history &&
            std::ranges::any_of(history->running, [&](const ServerIncarnation& candidate) {

@@ -126,7 +126,7 @@ bool KeyStats::had_room_for(std::size_t item_hash, Capacity capacity) const {
 void KeyStats::note_record_size(const Record& record) {
   constexpr std::size_t min_holders_of_hot_key = 8;
   const std::size_t obsolete_op_count = record.entries.empty() ? 0 : record.obsolete_ops();
-  obsolete_op_ratio_.store(obsolete_op_count / record.obsolete_ops_allowed(),
+  obsolete_op_ratio_.store(obsolete_op_count / record.compaction_threshold(),
                            std::memory_order_relaxed);
   if (record.holders() >= min_holders_of_hot_key)
     many_holders_seen_at_ns_.store(now_ns(), std::memory_order_relaxed);

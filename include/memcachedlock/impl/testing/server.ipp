@@ -102,7 +102,7 @@ class Server::State {
       socket_server.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
       constexpr int initial_uptime_seconds = 60;
-      startup.age = initial_uptime_seconds;
+      startup.initial_uptime = initial_uptime_seconds;
       socket_server.emplace(address, startup, backdate_metadata);
     }
     resume();

@@ -21,7 +21,7 @@ struct StartupConfig {
   int pid = 1;
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
-  std::int64_t age = 0;  ///< Initial uptime, in seconds.
+  std::int64_t initial_uptime = 0;  ///< Initial uptime, in seconds.
 };
 
 enum class StorageVerb { set, add, replace, append, cas };

@@ -72,7 +72,7 @@ void Store::reset_statistics() {
 
 std::int64_t Store::uptime() const {
   constexpr std::int64_t min_reported_uptime = 2;
-  return min_reported_uptime + startup_.age + time_ - startup_.time;
+  return min_reported_uptime + startup_.initial_uptime + time_ - startup_.time;
 }
 
 std::map<std::string, std::string> Store::statistics(std::string_view stats_group) const {

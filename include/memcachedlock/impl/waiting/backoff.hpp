@@ -20,7 +20,7 @@ struct Contention {
   /// The number of waiters ahead of us in the queue in memcached, or nullopt if we are not queued.
   std::optional<std::size_t> queue_position;
   /// Whether the holder is in this process, in which case its release wakes the waiter.
-  bool local = false;
+  bool is_holder_local = false;
   /// Whether the waiter will be notified when it is granted the lock.
   bool can_be_notified = false;
   /// The time at which an entry ahead of this waiter may expire. The waiter must poll by then,

@@ -25,9 +25,10 @@ Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.holder != last_holder_) holder_first_seen_at_ = now;
   if (contention.queue_position && contention.can_be_notified)
     return pause_with_notifications(contention);
-  if (contention.queue_position && !contention.local) return pause_while_queued(contention, now);
+  if (contention.queue_position && !contention.is_holder_local)
+    return pause_while_queued(contention, now);
   last_queue_position_.reset();
-  if (contention.local)
+  if (contention.is_holder_local)
     return max_poll_interval_;  // A holder in this process wakes the waiter on release.
   return pause_while_not_queued(contention);
 }

@@ -45,7 +45,7 @@ struct Handoff {
   /// Set if the receiving thread takes over the previous holder's entry in memcached unchanged,
   /// which saves a write. In that case, `server` and `acquisition_id` are the only other fields
   /// that are valid.
-  std::shared_ptr<Granted> reused;
+  std::shared_ptr<Granted> reused_grant;
 };
 
 }  // namespace memcachedlock::detail

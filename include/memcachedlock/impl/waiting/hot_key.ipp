@@ -41,7 +41,7 @@ void send_hot_key_writes(Server& server, HotKeyBatcher& batcher,
   for (const HotKeyWrite* const batched_write : batched_writes) {
     // The lock may have reached its maximum number of holders and waiters since this write was
     // prepared. A write that would add another one is then replaced by a read.
-    const bool adds_entry = batched_write->write.is_read_on_retry;
+    const bool adds_entry = batched_write->write.becomes_read_on_retry;
     const bool would_overfill_record = adds_entry && batcher.entry_count++ >= max_record_entries;
     writes.push_back(would_overfill_record ? Server::Write{.key = batched_write->write.key}
                                            : batched_write->write);

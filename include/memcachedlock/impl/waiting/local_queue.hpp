@@ -76,7 +76,7 @@ class LocalQueue::Waiter {
     /// The waiter's place in the queue in memcached, if no other waiter took it over.
     std::optional<QueueEntry> queue_entry;
     std::optional<QueueEntry>
-        unused_entry;  ///< A lock that was handed to the waiter but never used.
+        unused_handed_over_lock;  ///< A lock that was handed to the waiter but never used.
   };
 
   /// `wake` is called whenever the sleep may have to end. It can run in any thread, with the

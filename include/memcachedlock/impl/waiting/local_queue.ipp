@@ -167,8 +167,9 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
   // false.
   if (node_->state == Node::State::lock_delivered) {
     Handoff& handoff = node_->handoff;
-    entries_to_remove.unused_entry = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
-                                      std::move(handoff.acquisition_id)};
+    entries_to_remove.unused_handed_over_lock = {
+        RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
+        std::move(handoff.acquisition_id)};
   }
   node_->state = Node::State::dequeued;
   const bool was_first = is_first();

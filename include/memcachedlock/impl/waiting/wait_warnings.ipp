@@ -77,21 +77,22 @@ void report_overload(const RoutedLock& lock) noexcept {
 }
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
-  // A nonzero `unlocked_runs` makes report_recovery() log that the server has recovered as soon as
-  // any key is acquired there. So count this call only if the whole server has failed, and not if
-  // the error affects only this key.
+  // A nonzero `unlocked_call_count` makes report_recovery() log that the server has recovered as
+  // soon as any key is acquired there. So count this call only if the whole server has failed, and
+  // not if the error affects only this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_breaker_open();
-  if (is_outage) ++lock.server().health().unlocked_runs;
+  if (is_outage) ++lock.server().health().unlocked_call_count;
   lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
 }
 
 void report_recovery(const RoutedLock& lock) noexcept {
   Server& server = lock.server();
-  auto& unlocked_runs = server.health().unlocked_runs;
-  if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
-  if (const std::size_t unlocked_run_count = unlocked_runs.exchange(0); unlocked_run_count > 0) {
+  auto& unlocked_call_count = server.health().unlocked_call_count;
+  if (unlocked_call_count.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
+  if (const std::size_t unlocked_run_count = unlocked_call_count.exchange(0);
+      unlocked_run_count > 0) {
     lock.warn(WarningKind::locks_back, "locking at {} has recovered; calls that ran unlocked: {}",
               server.name(), unlocked_run_count);
   }

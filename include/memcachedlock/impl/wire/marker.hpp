@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 /// server has granted a lock. `^earlier` stores the longest lease that may predate a restart or
 /// flush. `^doubt` stores a time at which the server's metadata was still unconfirmed.
 constexpr std::string_view granted_marker_name = "^granted";
-constexpr std::string_view earlier_marker_name = "^earlier";
+constexpr std::string_view earlier_lease_marker_name = "^earlier";
 constexpr std::string_view unconfirmed_marker_name = "^doubt";
 
 /// Returns the text that a client appends to the `^granted` item to record that the server has
@@ -31,7 +31,8 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 /// `^doubt`, they are the metadata's CAS id and a server time at which that metadata was still
 /// unconfirmed.
 struct MarkerValue {
-  std::uint64_t subject = 0;  ///< The id or CAS id of the metadata that the marker refers to.
+  std::uint64_t metadata_id_or_cas =
+      0;  ///< The id or CAS id of the metadata that the marker refers to.
   std::uint64_t number = 0;
 
   friend bool operator==(const MarkerValue&, const MarkerValue&) = default;

@@ -24,15 +24,15 @@ bool granted_marker_matches(std::string_view value, std::uint64_t metadata_id) {
 }
 
 std::string MarkerValue::encode() const {
-  return fmt::format("{} {} {}", marker_format_tag, subject, number);
+  return fmt::format("{} {} {}", marker_format_tag, metadata_id_or_cas, number);
 }
 
 std::optional<MarkerValue> MarkerValue::parse(std::string_view text) {
   if (next_word(text) != marker_format_tag) return {};
-  const auto subject = next_number(text);
+  const auto metadata_id_or_cas = next_number(text);
   const auto number = next_number(text);
-  if (!subject || !number || *number > max_unix_seconds || !text.empty()) return {};
-  return MarkerValue{*subject, *number};
+  if (!metadata_id_or_cas || !number || *number > max_unix_seconds || !text.empty()) return {};
+  return MarkerValue{*metadata_id_or_cas, *number};
 }
 
 /// The item name contains only a hash of the acquisition id, so that listing the server's keys does

@@ -17,8 +17,8 @@ struct GrantNotice {
   std::uint64_t cas = 0;          ///< The CAS id of the lock's item.
   std::uint64_t metadata_id = 0;  ///< ServerMetadata::id, or 0 if the metadata was not read.
   std::uint64_t metadata_cas = 0;
-  bool alone = true;         ///< Whether the stored record has no other entries.
-  bool by_datagram = false;  ///< Whether the notice came from another process.
+  bool is_only_entry = true;  ///< Whether the stored record has no other entries.
+  bool by_datagram = false;   ///< Whether the notice came from another process.
 };
 
 /// The datagram that delivers a GrantNotice to the waiter with this acquisition id. It consists of

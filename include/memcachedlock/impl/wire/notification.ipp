@@ -40,7 +40,8 @@ std::string_view authenticated_payload(std::string_view text, std::string_view m
 
 std::string GrantMessage::encode(std::string_view acquisition_id, const GrantNotice& grant) {
   return fmt::format("{}{} {} {} {} {} {}", grant_message_prefix, acquisition_id, grant.metadata_id,
-                     grant.metadata_cas, grant.cas, grant.alone ? "alone" : "others", grant.record);
+                     grant.metadata_cas, grant.cas, grant.is_only_entry ? "alone" : "others",
+                     grant.record);
 }
 
 std::optional<GrantMessage> GrantMessage::decode(std::string_view text,
@@ -60,7 +61,7 @@ std::optional<GrantMessage> GrantMessage::decode(std::string_view text,
                    .cas = *cas,
                    .metadata_id = *metadata_id,
                    .metadata_cas = *metadata_cas,
-                   .alone = alone_or_others == "alone",
+                   .is_only_entry = alone_or_others == "alone",
                    .by_datagram = true};
   return message;
 }

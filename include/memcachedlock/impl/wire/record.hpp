@@ -233,11 +233,11 @@ struct Record {
   /// Returns how many log operations a compaction would remove. Only one operation per entry and
   /// one per fencing token are needed.
   [[nodiscard]] std::size_t obsolete_ops() const;
-  [[nodiscard]] std::size_t obsolete_ops_allowed() const {
+  [[nodiscard]] std::size_t compaction_threshold() const {
     return std::max(min_compaction_threshold, entries.size() / 2);
   }
   /// Returns whether the log has so many obsolete operations that a client should compact it.
-  [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }
+  [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > compaction_threshold(); }
   void remove(std::string_view acquisition_id);
 };
 

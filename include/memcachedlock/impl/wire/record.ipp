@@ -310,8 +310,8 @@ bool LogReplayer::renew(std::string_view text) {
   // Renewals can arrive out of order, so keep the later expiry time. Otherwise a delayed renewal
   // could shorten a newer lease or a minimum hold time (PROTOCOL.md, "Rules of leases").
   const auto until = static_cast<std::int64_t>(end);
-  const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
-  entry->end = keeps_later_end ? std::max(entry->end, until) : until;
+  const bool must_not_shorten_lease = entry->confirmed && entry->end != 0 && until != 0;
+  entry->end = must_not_shorten_lease ? std::max(entry->end, until) : until;
   // `has_bounded_flag` lets waiters remove a holder that has not renewed for the duration `lease`.
   // A holder that takes a longer lease clears the flag. An older renewal that arrives late must not
   // set it again, or waiters would cut the longer lease short (PROTOCOL.md, "Rules of watched
