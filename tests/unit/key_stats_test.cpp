@@ -53,7 +53,7 @@ TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {
   constexpr std::size_t item = 7;
   KeyStats& stats = fresh();
   EXPECT_FALSE(stats.is_item_known_as_lock_record(item));
-  stats.note_free_capacity(item, 3);
+  stats.note_whether_had_room(item, 3);
   stats.note_item_is_lock_record(item);
   EXPECT_TRUE(stats.is_item_known_as_lock_record(item));
   EXPECT_TRUE(stats.had_room_for(item, 3));

@@ -210,9 +210,9 @@ class AsioOperation final
         handler_context_(separate_handler_context(handler_and_work_->handler_work.get_executor())),
         handler_signal_mask_(handler_signal_mask(executor)) {}
 
-  /// Constructs `Operation(lock, arguments..., done)` and starts it. If that throws, the handler
-  /// receives the exception.
-  template <class Operation, class... Arguments>
+  /// Constructs `OperationType(lock, arguments..., done)` and starts it. If that throws, the
+  /// handler receives the exception.
+  template <class OperationType, class... Arguments>
   void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
     try {
@@ -221,7 +221,7 @@ class AsioOperation final
       const auto done = [self](std::exception_ptr error, [[maybe_unused]] auto result) {
         self->complete(std::move(error), static_cast<Results>(result)...);
       };
-      operation_ = std::make_shared<Operation>(lock_, arguments..., done);
+      operation_ = std::make_shared<OperationType>(lock_, arguments..., done);
       auto cancellation_slot =
           boost::asio::get_associated_cancellation_slot(handler_and_work_->handler);
       if (cancellation_slot.is_connected()) {
@@ -469,10 +469,10 @@ class AsioOperation final
   std::shared_ptr<AsyncOperation> operation_;
 };
 
-/// The function object that boost::asio::async_initiate() calls to start an `Operation`, whose
+/// The function object that boost::asio::async_initiate() calls to start an `OperationType`, whose
 /// handler takes an error and `Results`. It exposes its executor because completion tokens such as
 /// cancel_after() need it.
-template <class Operation, class Executor, class... Results>
+template <class OperationType, class Executor, class... Results>
 class AsioInitiation {
  public:
   using executor_type = Executor;
@@ -489,7 +489,7 @@ class AsioInitiation {
       return std::make_shared<AsioOperation<Handler, Executor, Results...>>(
           std::move(handler), executor_, lock_, results_on_error...);
     };
-    std::apply(make_operation, results_on_error_)->template begin<Operation>(arguments...);
+    std::apply(make_operation, results_on_error_)->template begin<OperationType>(arguments...);
   }
 
  private:
@@ -539,7 +539,7 @@ requires(is_yield_context<std::decay_t<Token>>()) auto start_with_token(
 /// Whether the token is a yield_context from before Boost 1.80, which returns the error instead of
 /// throwing it.
 template <class Token>
-concept IsOldYield = requires(const Token& token) {
+concept IsLegacyYieldContext = requires(const Token& token) {
   token.coro_;
 };
 
@@ -573,14 +573,14 @@ class YieldedError {
 };
 
 template <class Token, class StartOperation>
-requires IsOldYield<std::decay_t<Token>>
+requires IsLegacyYieldContext<std::decay_t<Token>>
 auto start_with_token(Token&& token, const StartOperation& start_operation) {
   return YieldedError(start_operation(std::forward<Token>(token)));
 }
 #endif
 
-template <class Operation, class Executor, class... Results, class Token, class... Arguments>
-auto initiate(AsioInitiation<Operation, Executor, Results...> initiation, Token&& token,
+template <class OperationType, class Executor, class... Results, class Token, class... Arguments>
+auto initiate(AsioInitiation<OperationType, Executor, Results...> initiation, Token&& token,
               Arguments... arguments) {
   return detail::start_with_token(
       std::forward<Token>(token), [&]<class AdaptedToken>(AdaptedToken&& adapted_token) {
@@ -589,9 +589,9 @@ auto initiate(AsioInitiation<Operation, Executor, Results...> initiation, Token&
       });
 }
 
-template <class Operation, class Executor, class... Results>
+template <class OperationType, class Executor, class... Results>
 auto initiation_of(const Executor& executor, LockRef lock, Results... results_on_error) {
-  return AsioInitiation<Operation, Executor, Results...>(executor, lock, results_on_error...);
+  return AsioInitiation<OperationType, Executor, Results...>(executor, lock, results_on_error...);
 }
 
 }  // namespace memcachedlock::detail

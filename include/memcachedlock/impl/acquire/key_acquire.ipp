@@ -27,7 +27,8 @@ namespace {
 /// Returns whether a nested acquire may lock the key again after the enclosing call lost its lease.
 /// The lost lease must be unexposed, and the loss must not be the application's fault. The
 /// application is not at fault if the lease ended before its configured duration, or if the nested
-/// acquire had to wait because memcached was down, restarted or flushed.
+/// acquire waited through an outage, or for the restart guard of a key that its owner already
+/// holds.
 bool may_replace_lost_lease(const KeyLease& lost_lease, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost_lease.renewal_policy().is_unexposed()
                                     : lost_lease.has_lapsed_or_yielded();
@@ -163,17 +164,17 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
   auto* const single_lease =
       spec().is_majority() ? nullptr : static_cast<SingleLease*>(owner_lease.get());
   const bool needs_stricter_guard =
-      single_lease != nullptr && single_lease->lacks_restart_guard_of(spec());
+      single_lease != nullptr && single_lease->lacks_restart_guard_required_by(spec());
   const auto admission =
       needs_stricter_guard ? single_lease->admit(spec()) : Admission{.is_admitted = true};
   const bool is_blocked_by_restart = admission && !admission->is_admitted;
 
   // A restart or flush erases all locks, so another client may still believe that it holds this
-  // key. If our enclosing lease was granted just afterward, that client cannot restore its lock.
+  // key. If our enclosing lease was granted just afterward, that client cannot reclaim its lock.
   // There are two cases:
-  // 1. This acquire waits only for the 1.5 s in which earlier holders restore their locks (the
+  // 1. This acquire waits only for the 1.5 s in which earlier holders reclaim their locks (the
   //    restart pause). It could then run concurrently with the other client, so it gives up the
-  //    enclosing lease to let that client restore its lock.
+  //    enclosing lease to let that client reclaim its lock.
   // 2. This acquire waits until all earlier leases have expired (the restart guard). That is safe,
   //    so it keeps the enclosing lease. Otherwise another writer could take the key and then block
   //    on a database row or mutex that our enclosing function holds.
@@ -185,9 +186,9 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
-  // The lease is lost (`admission` is empty), or it prevents an earlier holder from reclaiming the
-  // lock after a restart or flush. If the lease is unexposed, yield it so that this nested acquire
-  // can lock the key from scratch.
+  // The outer lease cannot be reentered, because it is lost (`admission` is empty) or because it
+  // prevents an earlier holder from reclaiming the lock after a restart or flush. If no application
+  // code has seen the lease, give it up so that this nested acquire can lock the key from scratch.
   if (!admission || is_blocked_by_restart) {
     if (owner_lease->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;

@@ -11,8 +11,9 @@
 //   NEW                        at the end                         nothing
 //   NEW>OTHER                  in a change away from NEW          revert
 //
-// OLD>NEW means that a server stores both the old and the new list. Metadata is "confirmed" once it
-// is no longer tentative, and only then may clients acquire locks on that server.
+// OLD>NEW means that a server stores both the old and the new list. Metadata is "confirmed" once a
+// client has checked it against the other servers, and only then may clients acquire locks on that
+// server.
 //
 // check_servers_can_take_part() first rejects servers that cannot take part, and
 // summarize_stored_lists() classifies the metadata. determine_move_state() and next_step() then

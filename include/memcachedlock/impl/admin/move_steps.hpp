@@ -42,7 +42,8 @@ class MoveSteps {
   [[nodiscard]] std::chrono::milliseconds longest_lease() const noexcept { return longest_lease_; }
 
  private:
-  [[nodiscard]] std::vector<ServerView*> servers_in_write_order(const Routing* first_list) const;
+  [[nodiscard]] std::vector<ServerView*> servers_in_write_order(
+      const Routing* list_to_write_first) const;
   [[nodiscard]] std::uint64_t compute_fencing_floor(const std::vector<ServerView*>& views) const;
   [[nodiscard]] bool raise_fencing_epochs(const std::vector<ServerView*>& views,
                                           std::uint64_t fencing_epoch) const;

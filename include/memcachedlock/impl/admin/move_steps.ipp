@@ -157,10 +157,11 @@ bool MoveSteps::revert() {
 }
 
 /// Returns the servers to write to, without duplicates, sorted by name with those of the list
-/// `first_list` first. Two concurrent changes therefore write to the same server first, where one
-/// of them loses the compare-and-swap before it has changed anything. That also holds if one of
-/// them is a revert.
-std::vector<ServerView*> MoveSteps::servers_in_write_order(const Routing* first_list) const {
+/// `list_to_write_first` first. Two concurrent changes therefore write to the same server first,
+/// where one of them loses the compare-and-swap before it has changed anything. That also holds if
+/// one of them is a revert.
+std::vector<ServerView*> MoveSteps::servers_in_write_order(
+    const Routing* list_to_write_first) const {
   const auto is_in_list = [](const Routing* list, const ServerView& view) {
     return list != nullptr && has_server(*list, *view.server);
   };
@@ -171,8 +172,8 @@ std::vector<ServerView*> MoveSteps::servers_in_write_order(const Routing* first_
   }
 
   std::sort(views.begin(), views.end(), [&](const ServerView* view, const ServerView* other) {
-    const bool is_in_first_list = is_in_list(first_list, *view);
-    if (is_in_first_list != is_in_list(first_list, *other)) return is_in_first_list;
+    const bool should_write_first = is_in_list(list_to_write_first, *view);
+    if (should_write_first != is_in_list(list_to_write_first, *other)) return should_write_first;
     return view->server->name() < other->server->name();
   });
 

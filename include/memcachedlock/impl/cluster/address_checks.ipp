@@ -99,10 +99,11 @@ void check_single_server(const std::vector<std::string>& addresses,
   }
 }
 
-/// Returns whether the only possible mismatch is that the servers are stored under each other's
-/// names. That is so if every server stores this client's list, every server's metadata identifies
-/// it as one of the names in that list, and no two names lead to the same server. Servers without
-/// metadata are ignored.
+/// Returns whether this client and the servers agree on the server list, and can disagree only
+/// about which name refers to which server (for example, because two host names are swapped). That
+/// is so if every server stores this client's list, every server's metadata identifies it as one of
+/// the names in that list, and no two names lead to the same server. Servers without metadata are
+/// ignored.
 bool are_only_names_swapped(const std::vector<PeerResponse>& responses, const Routing& list) {
   std::set<std::uint64_t> ids;
   return std::ranges::all_of(responses, [&](const PeerResponse& response) {

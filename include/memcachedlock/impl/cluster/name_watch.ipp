@@ -109,7 +109,8 @@ class IncarnationCheck final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations running_incarnations = incarnations_->running();
     for (auto incarnation = running_incarnations.rbegin();
-         incarnation != running_incarnations.rend() && !Scheduler::is_stopping(); ++incarnation) {
+         incarnation != running_incarnations.rend() && !Scheduler::is_this_thread_stopping();
+         ++incarnation) {
       if (has_exited(*incarnation)) incarnations_->note_exited(*incarnation);
     }
     return std::nullopt;

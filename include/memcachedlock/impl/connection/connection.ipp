@@ -356,8 +356,8 @@ bool Connection::is_cas_valid(const Cas& cas) const noexcept {
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
                                        std::time_t expiry, const Cas& cas) {
-  // An empty value releases the lock. Send a release even if the request was aborted for taking too
-  // long, because the key would otherwise stay locked until its lease expires.
+  // An empty value deletes the item, which releases the lock. Send it even if the request was
+  // aborted for taking too long, because that frees the key sooner than the background retry.
   if (!value.empty()) throw_if_aborted();
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);

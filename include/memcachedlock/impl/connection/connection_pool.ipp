@@ -49,7 +49,7 @@ bool ConnectionPool::is_exhausted() {
 
 /// Returns permission to open a new connection, or nullopt if the pool may not grow now or too many
 /// TLS or SASL handshakes are in progress. The lease renewal thread is exempt from the handshake
-/// limit, because after a server restart it must restore the erased locks before other clients
+/// limit, because after a server restart it must reclaim the erased locks before other clients
 /// acquire them.
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection() {
   if (!may_open_connection()) return std::nullopt;

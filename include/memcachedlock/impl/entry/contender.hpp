@@ -259,9 +259,9 @@ class Contender {
 
   // State of the whole acquire, which persists when the entry is replaced.
 
-  // Whether a request failed while we were queued, and so may still be in flight. If a delayed
-  // refresh of our queue entry arrived between our grant and its confirmation, it could move the
-  // entry's END to an earlier time.
+  // Whether a request failed while we were queued, and so may still reach the server. If so, we
+  // confirm a grant before relying on it, because a delayed refresh of our queue entry could
+  // shorten a lease that is not yet confirmed.
   bool has_unanswered_request_ = false;
   // Whether the previous response showed that our entry is no longer bounded (Entry::is_bounded()),
   // so that waiters wait for its END instead of timing our lease themselves. After an

@@ -103,7 +103,7 @@ void update_key_stats(const Record& record, const RoutedLock& lock,
       record.entries.size() - (record.includes(acquisition_id) ? 1 : 0);
   const bool has_room = other_entry_count > 0 && record.entries.size() < max_record_entries &&
                         (record.has_room_for(lock->capacity) || record.holds(acquisition_id));
-  lock->stats.note_free_capacity(lock.item_hash(), has_room ? lock->capacity : 0);
+  lock->stats.note_whether_had_room(lock.item_hash(), has_room ? lock->capacity : 0);
 }
 
 /// Estimates whether an acquire that queues behind `waiters` others may be granted the lock before
@@ -945,7 +945,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   replace_released_entries(server, senders);
 
   // If the server was restarted or flushed, remove all of our new entries now, because they would
-  // stop earlier holders from restoring their locks. If each key's try_acquire() removed its own
+  // stop earlier holders from reclaiming their locks. If each key's try_acquire() removed its own
   // entry, the remaining entries would stay in place while the first of those calls recreates the
   // server metadata.
   std::erase_if(senders, [](const Contender* contender) {

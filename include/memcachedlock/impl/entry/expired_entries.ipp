@@ -27,11 +27,12 @@ constexpr std::size_t max_removals_per_append = 16;
 /// it has expired by ours.
 Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + milliseconds(10); }
 
-/// Returns the longest polling interval that is safe for a waiter behind `entry`. If `entry` does
-/// not confirm its grant within the confirmation grace, it is removed, along with every waiter that
-/// wrote nothing in that time. A live waiter needs three polls to avoid being removed: one to
-/// notice the grant, one to see that the confirmation is late, and one to write to its own entry.
-/// The interval is therefore at most a third of the confirmation grace.
+/// Returns the longest polling interval at which a live waiter behind `entry` is not mistaken for a
+/// dead one. If `entry` does not confirm its grant within the confirmation grace, another client
+/// removes it, along with every waiter that wrote nothing in that time. A live waiter needs three
+/// polls to avoid being removed: one to notice the grant, one to see that the confirmation is late,
+/// and one to write to its own entry. The interval is therefore at most a third of the confirmation
+/// grace.
 milliseconds max_poll_interval_behind(const Entry& entry) {
   return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
 }

@@ -118,10 +118,10 @@ struct HeldEntry {
   /// Whether this holder still has to renew and release the entry. It becomes false when the entry
   /// is handed over to another thread or scheduled for removal.
   std::atomic<bool> is_needed{true};
-  /// Whether the lock should be restored after a restart or flush of the server. A reentrant
+  /// Whether the lock should be reclaimed after a restart or flush of the server. A reentrant
   /// acquire may enable this.
   std::atomic<bool> may_reclaim;
-  /// Whether the lock is being restored after a restart or flush: the entry was written again, but
+  /// Whether the lock is being reclaimed after a restart or flush: the entry was written again, but
   /// is not yet known to be valid.
   std::atomic<bool> is_reclaiming{false};
   std::atomic<std::chrono::milliseconds> lease;

@@ -93,9 +93,9 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
       acquire_sent_at(granted.confirmed ? granted.started : since),
-      // Restoring a lock after a server restart is safe only if other clients cannot acquire it in
+      // Reclaiming a lock after a server restart is safe only if other clients cannot acquire it in
       // the meantime, which the restart guard ensures. A majority lock as a whole is always
-      // guarded, so a replica may be restored even if its own guard is turned off.
+      // guarded, so a replica may be reclaimed even if its own guard is turned off.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
@@ -108,7 +108,7 @@ HeldEntry::HeldEntry(Granted&& granted)
 }
 
 Release HeldEntry::release() {
-  // The write that restores the entry after a restart may still be in flight and arrive after this
+  // The write that reclaims the entry after a restart may still be in flight and arrive after this
   // release, so also remove the entry in the background.
   if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);
 

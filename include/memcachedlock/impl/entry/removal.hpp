@@ -20,7 +20,7 @@ constexpr int max_acquire_or_release_tries = 1'000;
 
 /// Which request a removal tries first.
 enum class RemoveBy {
-  deletion_first,  ///< deletes the item if the caller's record has no other entry
+  deletion_first,  ///< deletes the item if it had no other entry when the caller last read it
   append           ///< appends a removal operation, because the caller's CAS id is probably stale
 };
 

@@ -67,13 +67,12 @@ bool may_reuse_holder_entry(const HeldEntry& held_entry, const LocalQueue::Claim
   // and relies on those of the acquire that wrote the entry. Their results are valid only for the
   // same client and `timeout`.
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
-  const bool has_same_client_and_timeout =
+  const bool is_waiter_compatible =
       waiter_lock->may_reuse_entry() && waiter_lock->cluster == held_entry.lock->cluster &&
       waiter_lock->options.timeout == held_entry.lock->options.timeout;
   const bool has_time_to_renew =
       held_entry.until.load() - Clock::now() >= next_waiter.lock_request().lease / 2;
-  return has_same_client_and_timeout && has_time_to_renew &&
-         held_entry.lock.is_server_list_unchanged();
+  return is_waiter_compatible && has_time_to_renew && held_entry.lock.is_server_list_unchanged();
 }
 
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread

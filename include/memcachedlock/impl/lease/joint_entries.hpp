@@ -74,7 +74,7 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   KeyLease& lease_;
   RenewedEntry first_entry_;
   Mutex mutex_{Mutex::joint_entries};  // Serializes adding and dropping entries.
-  std::string repair_error_ MCL_GUARDED_BY(mutex_);
+  std::string placement_repair_error_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> is_repairing_{false};
 };
 

@@ -268,7 +268,7 @@ class JointEntries::RepairTask final : public Scheduler::Task {
     }
     {
       const MutexLock lock(entries_.mutex_);
-      entries_.repair_error_ = std::move(failure);
+      entries_.placement_repair_error_ = std::move(failure);
     }
     entries_.is_repairing_.store(false);
     return std::nullopt;
@@ -298,7 +298,7 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
     if (!is_scheduled) is_repairing_.store(false);
   }
   const MutexLock lock(mutex_);
-  return repair_error_;
+  return placement_repair_error_;
 }
 
 /// Renews the newest entry first, because the response may show that the server list change is

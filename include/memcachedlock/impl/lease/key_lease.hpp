@@ -98,8 +98,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   }
   /// Arranges for `source` to be stopped when the lease is lost.
   void on_loss(const std::stop_source& source);
-  /// Changes the state from held to lost. This runs no callbacks. The background watchdog task or
-  /// the release calls announce_loss() later.
+  /// Changes the state from held to lost. This runs no callbacks. announce_loss() is called later,
+  /// by the background watchdog task or during the release.
   void mark_lost() const noexcept;
   /// Stops the tokens returned by lost() and notifies the observer. Idempotent.
   void announce_loss();

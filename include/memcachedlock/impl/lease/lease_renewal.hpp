@@ -86,7 +86,7 @@ class LeaseRenewal {
   Record sent_record_;
   // The value that the last request wrote to the entry's renewal counter (Entry::count), or 0 if
   // that request was only a read.
-  std::uint64_t written_renewal_count_ = 0;
+  std::uint64_t last_written_counter_value_ = 0;
   // The time just before the first request was sent. The new lease is measured from here.
   std::optional<Clock::time_point> first_request_sent_at_;
   Clock::time_point ttl_limited_lease_end_{};

@@ -45,7 +45,7 @@ Server::Write LeaseRenewal::next_request() {
                              held_entry.record.expiry == 0;
   was_last_request_rewrite_ = needs_rewrite || (write_method_ == WriteMethod::any &&
                                                 prefers_rewrite && is_cas_likely_to_succeed);
-  written_renewal_count_ = entry.count + 1;
+  last_written_counter_value_ = entry.count + 1;
   ++held_entry.unacked_writes;
   return was_last_request_rewrite_ ? rewrite_request() : append_request(entry);
 }
@@ -104,7 +104,7 @@ Server::Write LeaseRenewal::rewrite_request() {
   Entry& new_entry = *sent_record_.find(held_entry.acquisition_id);
   if (!is_reservation_) new_entry.lease = std::max(new_entry.lease, lease_length_);
   new_entry.has_bounded_flag = lease_length_ <= new_entry.lease;
-  new_entry.count = written_renewal_count_;
+  new_entry.count = last_written_counter_value_;
   new_entry.confirmed = true;
   const auto hold_duration = std::chrono::ceil<milliseconds>(Clock::now() - held_entry.since);
   const milliseconds acquired_at =
@@ -119,7 +119,7 @@ Server::Write LeaseRenewal::rewrite_request() {
 LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& snapshot) {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
-  const bool was_request_a_write = written_renewal_count_ != 0;
+  const bool was_request_a_write = last_written_counter_value_ != 0;
   assert(!was_request_a_write || held_entry.unacked_writes > 0);
   if (was_request_a_write && !snapshot.was_resent) --held_entry.unacked_writes;
   if (!first_request_sent_at_) first_request_sent_at_ = sent_at;
@@ -146,7 +146,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   held_entry.mutex.assert_held();
   const Entry& entry = *held_entry.record.find(held_entry.acquisition_id);
   const std::int64_t expiry = held_entry.record.expiry;
-  const bool is_write_visible = entry.count >= written_renewal_count_ &&
+  const bool is_write_visible = entry.count >= last_written_counter_value_ &&
                                 entry.reserved == is_reservation_ && entry.end >= end &&
                                 entry.allows_lease_of(lease_length_);
   const bool does_item_outlive_lease =

@@ -69,7 +69,7 @@ class SingleLease final : public KeyLease {
   void watch_for_restarts() noexcept;
   /// Returns whether this lease belongs to a ZLock that was acquired without a restart guard,
   /// although the nested lock `inner` requires one (LockOptions::restart_guard).
-  [[nodiscard]] bool lacks_restart_guard_of(const LockSpec& inner) const noexcept;
+  [[nodiscard]] bool lacks_restart_guard_required_by(const LockSpec& inner) const noexcept;
   /// Checks whether the nested lock `inner` may reenter this lease. It may not if the server was
   /// restarted too recently for its LockOptions::restart_guard. If it may, writes the `^granted`
   /// marker, as an acquire would. If a restart or flush has erased this lock, marks the lease as

@@ -275,7 +275,7 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
 
 // Restart protection for a nested lock (PROTOCOL.md, "Rules of restarts")
 
-bool SingleLease::lacks_restart_guard_of(const LockSpec& inner) const noexcept {
+bool SingleLease::lacks_restart_guard_required_by(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
          !entries_.first().held_entry.may_reclaim.load();
 }

@@ -33,7 +33,7 @@ enum class HoldFilter {
 struct DetachedHold {
   /// The leases that the caller must release or reserve. Null for keys that need neither.
   SmallArray<std::shared_ptr<KeyLease>> leases;
-  /// The worst release result (such as `lost_key_names`) among the keys that are null in `leases`.
+  /// The worst release result (such as Release::lost) among the keys that are null in `leases`.
   Release outcome = Release::released;
   OwnerId owner;
   bool was_acquired_async = false;

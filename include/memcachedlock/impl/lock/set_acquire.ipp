@@ -5,9 +5,9 @@
 #include <vector>
 
 #include "../platform/thread_guards.hpp"
-#include "look_ahead.hpp"
 #include "memcachedlock/error.hpp"
 #include "pending.hpp"
+#include "read_ahead.hpp"
 
 namespace memcachedlock::detail {
 
@@ -319,10 +319,10 @@ void SetAcquire::end_key_acquires_from(std::size_t key_index) noexcept {
   for (; key_index < key_states_.size(); ++key_index) end_key_acquire(key_index);
 }
 
-/// Releases the keys from `key_index` on that prefetch() obtained from `target_server`. prefetch()
-/// requests all keys at once, so it may get a key although an earlier key is contended, and holding
-/// it during the wait would violate the lock order and could deadlock. Returns another server that
-/// still has such keys, or null.
+/// Releases the keys at or after `key_index` that prefetch() obtained from `target_server`.
+/// prefetch() requests all keys at once, so it may get a key although an earlier key is contended,
+/// and holding it during the wait would violate the lock order and could deadlock. Returns another
+/// server that still has such keys, or null.
 Server* SetAcquire::release_prefetched(std::size_t key_index, Server& target_server) noexcept try {
   std::vector<Contender*> granted_contenders;
   Server* next_server = nullptr;

@@ -24,7 +24,7 @@ class Turns {
       : keys_(keys), hold_(hold), driver_(driver) {
     driver.wait().deferred = &unreported_outcomes_;
     for (const auto& call : hold.pending_calls) {
-      if (!call->arrived_during_outage_turns()) continue;
+      if (!call->arrived_while_others_took_turns()) continue;
       wait_behind_earlier_calls();
       break;
     }

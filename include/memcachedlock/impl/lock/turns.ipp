@@ -85,7 +85,7 @@ void Turns::wait_behind_earlier_calls() {
 
   turn_first_needed_at_ = Clock::now();
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {
-    if (!hold_.pending_calls[index]->arrived_during_outage_turns()) continue;
+    if (!hold_.pending_calls[index]->arrived_while_others_took_turns()) continue;
     // If the wait is canceled, just return. The acquire that follows throws Cancelled.
     if (wait_for_turn(index, Clock::time_point::max()) == TurnWaitResult::cancelled) return;
   }

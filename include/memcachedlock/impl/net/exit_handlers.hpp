@@ -7,7 +7,7 @@ namespace memcachedlock::detail {
 
 /// An instance must exist during every call that may reach OpenSSL. The first instance initializes
 /// OpenSSL without its exit handler. If the application initialized OpenSSL earlier, that handler
-/// is already registered, so its cleanup is made to wait until all instances are destroyed.
+/// is already registered, so this class delays OpenSSL's cleanup until all instances are destroyed.
 class OpenSslExitGuard {
  public:
   OpenSslExitGuard() noexcept;

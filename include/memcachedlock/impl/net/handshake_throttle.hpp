@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 /// can keep it too busy to complete any handshake in time. A client therefore runs one handshake at
 /// a time and applies exponential backoff with jitter after a timeout. A connection pool that
 /// already has a connection waits eight times the duration of the last handshake before it opens
-/// another. The lease renewal thread never waits, so that holders can restore their locks first
+/// another. The lease renewal thread never waits, so that holders can reclaim their locks first
 /// after a server restart.
 ///
 /// Thread-safe.

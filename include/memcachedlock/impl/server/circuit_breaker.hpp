@@ -6,7 +6,7 @@
 // server has recovered.
 //
 // Server consults the breaker before each request, and reports most failures through
-// Server::open_breaker(), which ignores those of fail-closed callers. Only read_all_metadata() in
+// Server::open_breaker(), which ignores those of fail-closed callers. Only read_peer_metadata() in
 // cluster/other_servers.ipp opens the breaker directly, for any caller. While the breaker is not
 // closed, a background task sends the probes (cluster/server_poller.ipp).
 #pragma once

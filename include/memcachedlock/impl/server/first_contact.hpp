@@ -1,5 +1,5 @@
 // Ensures that only one thread per process checks a server that is new, or was restarted or flushed
-// (single flight). A call is one thread's execution of those checks.
+// (single flight).
 #pragma once
 
 #include <chrono>
@@ -33,6 +33,7 @@ class FirstContact {
   bool run(const std::string& key, const std::function<void()>& check_server);
 
  private:
+  /// One thread's run of the server checks, and its outcome.
   struct Call {
     std::thread::id thread = std::this_thread::get_id();
     bool has_succeeded = false;

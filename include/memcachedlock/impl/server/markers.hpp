@@ -17,7 +17,7 @@
 namespace memcachedlock::detail {
 
 /// Records on the server that a lock was granted since its last restart or flush. From then on,
-/// holders whose locks were erased may no longer restore them. `admission` is the RestartTracker's
+/// holders whose locks were erased may no longer reclaim them. `admission` is the RestartTracker's
 /// decision that allowed the lock, and a request is sent only if its `needs_granted_marker` is set.
 /// Returns false if the server has restarted since that decision.
 [[nodiscard]] bool write_granted_marker(Server& server, std::string_view key,

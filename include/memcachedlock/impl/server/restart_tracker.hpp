@@ -4,7 +4,7 @@
 // the server metadata item. An incarnation is one run of the memcached process. The fencing epoch
 // is the high-order part of fencing tokens. The restart guard delays acquires until erased leases
 // would have expired. The restart pause is a shorter delay (1.5 s) in which only earlier holders
-// may lock, so that they can restore their locks.
+// may lock, so that they can reclaim their locks.
 #pragma once
 
 #include <array>
@@ -29,13 +29,13 @@ struct Admission {
   std::uint64_t fencing_epoch = 0;        ///< the first part of the fencing token
   CacheGeneration cache_generation = {};  ///< a restart or flush invalidates the decision
   Clock::time_point retry_at{};           ///< when to try again if no lease may be granted yet
-  /// This acquire waits only for the restart pause (the 1.5 s in which earlier holders restore
+  /// This acquire waits only for the restart pause (the 1.5 s in which earlier holders reclaim
   /// their locks), and not until earlier leases would have expired.
   bool is_restart_pause = false;
   /// The server is known to have been restarted or flushed, rather than being new.
   bool is_after_restart_or_flush = false;
   /// Whether the caller must call write_granted_marker() once it has the lock. That marker stops
-  /// holders from before a restart or flush from restoring their locks, so this flag stays false
+  /// holders from before a restart or flush from reclaiming their locks, so this flag stays false
   /// during the restart pause, even if this client may already lock.
   bool needs_granted_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server metadata, if it was read
@@ -46,7 +46,7 @@ struct Admission {
 /// A restart or flush erases the locks on a server while their leases are still running. The guard
 /// therefore delays an acquire until an earlier lease of the same length would have expired. An
 /// acquire that does not need the full guard still waits for the restart pause, the 1.5 s in which
-/// earlier holders restore their locks.
+/// earlier holders reclaim their locks.
 ///
 /// Both waits start when any client first reached the server after the restart or flush. The
 /// tracker estimates that moment as the time at which this process first saw the new server
@@ -62,7 +62,7 @@ class RestartTracker {
 
   /// How long after a restart or flush only earlier holders may lock (the restart pause). A holder
   /// needs up to a second to notice that its lock is gone (lease/restart_watch.hpp), and then a few
-  /// round trips to restore it.
+  /// round trips to reclaim it.
   static constexpr std::chrono::milliseconds pause{1'500};
   /// If a client first uses a server at least this long after the server's start and last flush, it
   /// assumes that no locks were lost recently, and acquires without the initial 1.5 s delay (the
@@ -159,7 +159,7 @@ class RestartTracker {
     std::chrono::milliseconds max_lease_before_restart{0};
     std::chrono::milliseconds max_lease{0};  // longest lease seen or used so far
     bool used_earlier_generation = false;    // we used the server before a restart or flush
-    bool may_have_lost_locks = false;        // holders may try to restore erased locks
+    bool may_have_lost_locks = false;        // holders may try to reclaim erased locks
     bool has_granted_lock = false;           // a lock was granted since the restart or flush
     // An upper bound on the leases that were granted before the last restart or flush. Set when the
     // first acquire has finished waiting for those leases.

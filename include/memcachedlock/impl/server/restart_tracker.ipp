@@ -8,8 +8,8 @@
 // erased while their holders are still working.
 //
 // decide() protects those holders in two ways. The short restart pause gives running holders time
-// to restore their locks. The longer restart guard lasts as long as the acquire's own lease, and
-// protects holders that cannot restore theirs, for example because they are suspended. Both count
+// to reclaim their locks. The longer restart guard lasts as long as the acquire's own lease, and
+// protects holders that cannot reclaim theirs, for example because they are suspended. Both count
 // from the start of the generation, which estimate_generation_start() determines.
 #include "restart_tracker.hpp"
 
@@ -191,7 +191,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
     begin_cache_generation(found.id, now);
 
     // If locks may have been erased, acquires must pause briefly. Otherwise this client could
-    // acquire a key before its holder has restored the lock.
+    // acquire a key before its holder has reclaimed the lock.
     observed_state_.may_have_lost_locks =
         knew_previous_metadata ||
         !has_long_uptime_without_flush(found, incarnation, last_clock_reading_, last_flush);
@@ -255,7 +255,7 @@ void RestartTracker::estimate_generation_start() {
 
 /// Returns when the restart pause ends, which is at most `max_pause` after the generation's start.
 /// Returns a time in the past if no locks can have been lost, or if any client has already been
-/// granted a new lock, because earlier holders may then no longer restore theirs.
+/// granted a new lock, because earlier holders may then no longer reclaim theirs.
 Clock::time_point RestartTracker::restart_pause_end(milliseconds max_pause) const {
   if (!observed_state_.may_have_lost_locks || observed_state_.has_granted_lock) return {};
   return observed_state_.generation_start + std::min(pause, max_pause);
@@ -269,8 +269,8 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
                       .cache_generation = {observed_state_.incarnation, observed_state_.id}};
   if (guard == RestartGuard::off) return admission;
 
-  // The item `^granted` stops earlier holders from restoring their locks, so it must not be written
-  // until the time reserved for that (the restart pause) is over.
+  // The item `^granted` stops earlier holders from reclaiming their locks, so it must not be
+  // written until the time reserved for that (the restart pause) is over.
   admission.needs_granted_marker =
       !observed_state_.has_granted_lock && now >= restart_pause_end(pause);
   admission.is_after_restart_or_flush =
@@ -296,7 +296,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
                    std::max(observed_state_.max_lease_before_restart, *max_reported_lease));
 
     // The key's holder from before the restart may have had the same lease. If it is suspended, it
-    // cannot restore its lock, so wait until that lease has expired.
+    // cannot reclaim its lock, so wait until that lease has expired.
     const milliseconds lease_to_wait_out = std::min(lease, max_erased_lease.value_or(lease));
     admission.retry_at = observed_state_.generation_start +
                          with_clock_drift(std::max(restart_window_, lease_to_wait_out));

@@ -54,7 +54,7 @@ class KeyStats {
   [[nodiscard]] bool is_item_known_as_lock_record(std::size_t item_hash) const;
   /// Notes whether the lock had room for one more holder. Pass the lock's maximum number of holders
   /// as `capacity` if it did, and 0 if it did not.
-  void note_free_capacity(std::size_t item_hash, Capacity capacity);
+  void note_whether_had_room(std::size_t item_hash, Capacity capacity);
   [[nodiscard]] bool had_room_for(std::size_t item_hash, Capacity capacity) const;
   /// Notes how many holders and obsolete log operations the record had when it was last read.
   void note_record_size(const Record& record);

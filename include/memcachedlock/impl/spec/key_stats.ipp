@@ -112,7 +112,7 @@ bool KeyStats::is_item_known_as_lock_record(std::size_t item_hash) const {
          now_ms() - noted_at < max_age.count();
 }
 
-void KeyStats::note_free_capacity(std::size_t item_hash, Capacity capacity) {
+void KeyStats::note_whether_had_room(std::size_t item_hash, Capacity capacity) {
   item_hash_and_capacity_.store(capacity == 0 ? 0 : pack_with_item_hash(item_hash, capacity),
                                 std::memory_order_relaxed);
 }

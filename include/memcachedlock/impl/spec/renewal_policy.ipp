@@ -54,9 +54,9 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
-/// The next thread may take over this lease's entry, including its fencing token, only if no
-/// application code has seen that token. A provisional lease stops being reusable even earlier, at
-/// use_full_length(), because that call means that other code is about to rely on the lease.
+/// In a hand-over, the next thread may reuse this lease's entry and its fencing token only if no
+/// application code has seen that token. Calling use_full_length() on a provisional lease also
+/// prevents reuse, because it means that other code is about to rely on the lease.
 bool RenewalPolicy::is_entry_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);

@@ -54,8 +54,8 @@ class PendingCall {
   void allow_reentry() const noexcept { registration_.place->second.allows_reentry.store(true); }
   /// Whether calls were running one at a time because of an outage when this call arrived, which
   /// means that another call had the turn or was waiting for it.
-  [[nodiscard]] bool arrived_during_outage_turns() const noexcept {
-    return registration_.arrived_during_outage_turns;
+  [[nodiscard]] bool arrived_while_others_took_turns() const noexcept {
+    return registration_.arrived_while_others_took_turns;
   }
   /// If it is this call's turn to run during an outage, lets the next call run.
   void end_turn() const noexcept;
@@ -102,7 +102,7 @@ class PendingCall {
     unsigned generation = 0;
     bool reuses_owner_queue_place = false;
     bool took_last_pending_slot = false;
-    bool arrived_during_outage_turns = false;
+    bool arrived_while_others_took_turns = false;
   };
   explicit PendingCall(const Registration& registration) noexcept : registration_(registration) {}
   [[nodiscard]] bool is_registered() const noexcept;

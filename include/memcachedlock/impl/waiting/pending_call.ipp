@@ -64,7 +64,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     if (registration.queue == shard.queues.end())
       registration.queue = insert_reusing_node(shard.spare_queue, shard.queues, spec->lock_hash());
     Queue& queue = registration.queue->second;
-    registration.arrived_during_outage_turns =
+    registration.arrived_while_others_took_turns =
         queue.turn_holder != nullptr || !queue.turn_requests.empty();
 
     const auto [first, last] = queue.places.equal_range(owner.number());
