@@ -494,6 +494,23 @@ TEST_F(ShortOutage, ReportsOneOutcomeThatIncludesTheWaitForATurn) {
   EXPECT_EQ(locked, (std::vector{false, false, true, true}));
 }
 
+// The timeout of a fail-closed lock leaves the circuit breaker closed. The fail-open calls that
+// were queued behind that lock must still not contact the hung server again after their turns.
+TEST_F(ShortOutage, CostsOneTimeoutForCallsThatAreQueuedBehindAFailClosedLock) {
+  server.pause(10s);
+  const sim::Time began = sim::now();
+  threads.emplace_back([&] {
+    mcl::Lock fail_closed(client, "key");
+    EXPECT_THROW(fail_closed.lock(), mcl::Unavailable);
+  });
+  for (int call = 0; call < 3; ++call) {
+    sim::sleep(2ms);
+    threads.emplace_back([&] { write([](const mcl::Lease&) { sim::sleep(20ms); }); });
+  }
+  threads.clear();
+  EXPECT_LT(sim::now() - began, 2 * client.options().operation_timeout);
+}
+
 TEST_F(ShortOutage, CancelsCallsThatWaitForATurn) {
   const std::stop_source shutdown;
   int runs = 0;
