@@ -1,6 +1,7 @@
 // All clients lock a key at the same servers, while leases run and the server list changes.
 #include <algorithm>
 #include <array>
+#include <set>
 
 #include "scenario.hpp"
 #include "support/lock_once.hpp"
@@ -489,6 +490,30 @@ TEST_F(Moving, AFirstLeaseOutlastsTheRoundTripsToTheSlowerHome) {
   for (int call = 0; call < 3; ++call) write(1s);
   EXPECT_EQ(recorder->count(mcl::EventKind::acquired), 5);
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
+}
+
+// Each home server responds within the lease, but the two delays together exceed it. The acquire
+// must start over instead of returning a lock whose lease has expired at the first server.
+TEST_F(Moving, AnAcquireStartsOverIfItsLeaseExpiresBetweenTheTwoServers) {
+  const mcl::MemcachedClient client(a.address());
+  mcl::Lock lock(client, moving_key(a.address(), ab), {.timeout = 1s});
+  const auto lock_and_release = [&] {
+    lock.lock();
+    EXPECT_TRUE(lock.owns_lock());
+    EXPECT_EQ(lock.release(), mcl::Release::released);
+  };
+  lock_and_release();
+  ASSERT_EQ(move(a.address(), ab, {.part = mcl::MoveOptions::Part::begin}), mcl::Moved::begun);
+  lock_and_release();
+
+  std::set<const sim::Server*> delayed_servers;
+  for (sim::Server* server : {&a, &b}) {
+    server->after_command = [&, server](std::string_view command, std::string_view /*key*/) {
+      if (command == "add" && delayed_servers.insert(server).second) sim::sleep(550ms);
+    };
+  }
+  lock_and_release();
+  EXPECT_EQ(delayed_servers.size(), 2U);
 }
 
 TEST_F(Moving, AFirstListCanBeGivenToo) {
