@@ -497,18 +497,26 @@ TEST_F(ShortOutage, ReportsOneOutcomeThatIncludesTheWaitForATurn) {
 // The timeout of a fail-closed lock leaves the circuit breaker closed. The fail-open calls that
 // were queued behind that lock must still not contact the hung server again after their turns.
 TEST_F(ShortOutage, CostsOneTimeoutForCallsThatAreQueuedBehindAFailClosedLock) {
-  server.pause(10s);
-  const sim::Time began = sim::now();
+  sim::Process([&] {
+    mcl::Lock holder(mcl::MemcachedClient(server.address()), "key");
+    holder.lock();
+    sim::this_process::kill();
+  }).join();
+
+  sim::Time timed_out_at{};
   threads.emplace_back([&] {
     mcl::Lock fail_closed(client, "key");
     EXPECT_THROW(fail_closed.lock(), mcl::Unavailable);
+    timed_out_at = sim::now();
   });
   for (int call = 0; call < 3; ++call) {
-    sim::sleep(2ms);
+    sim::sleep(10ms);
     threads.emplace_back([&] { write([](const mcl::Lease&) { sim::sleep(20ms); }); });
   }
+  sim::sleep(10ms);
+  server.pause(10s);
   threads.clear();
-  EXPECT_LT(sim::now() - began, 2 * client.options().operation_timeout);
+  EXPECT_LT(sim::now() - timed_out_at, client.options().operation_timeout);
 }
 
 TEST_F(ShortOutage, CancelsCallsThatWaitForATurn) {
