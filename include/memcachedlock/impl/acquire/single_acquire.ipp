@@ -303,9 +303,9 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   const bool will_wait = blocked_by_guard.is_restart_pause || !wait().has_deadline_passed();
   poll_at_ = blocked_by_guard.until;
   if (is_nested && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
-  // Only a nested acquire may replace an outer lease that expires during the guard. While an
-  // acquire waits for the guard of another key, nothing extends the outer leases, and locking them
-  // again could deadlock with a row lock in the database.
+  // Only an acquire whose owner already holds this key may replace an outer lease that expires
+  // during the guard. Waiting for the guard of another key does not keep the outer leases alive
+  // beyond their `timeout`, and locking them again could deadlock with a row lock in the database.
   if (is_nested) wait().has_waited_for_server = true;
   set_blocked_until(poll_at_);
 
