@@ -13,6 +13,18 @@ namespace {
 // be thousands.
 thread_local bool may_have_provisional_lease = false;
 
+/// Returns the lease that `item` refers to, or null if it was destroyed or is being released in the
+/// background, during which it still counts as held.
+std::shared_ptr<KeyLease> unreleased_lease(const ThreadObjects::value_type& item) noexcept {
+  auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
+  if (lease && lease->self_wait.holder == KeyLease::SelfWait::Holder::none) return nullptr;
+  return lease;
+}
+
+bool is_with_acquiring_thread(const KeyLease& lease) noexcept {
+  return lease.self_wait.holder == KeyLease::SelfWait::Holder::acquiring_thread;
+}
+
 /// Calls `visit` for each of the calling thread's leases on locks other than `wanted_lock`, in
 /// acquisition order.
 template <class F>
@@ -20,7 +32,7 @@ void for_each_other_own_lease(const LockSpec& wanted_lock, const F& visit) {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   for (const auto& item : *leases) {
-    const auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
+    const auto lease = unreleased_lease(item);
     if (lease && !lease->spec().is_same_lock(wanted_lock)) visit(lease);
   }
 }
@@ -47,9 +59,9 @@ std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted_lock) n
   if (leases == nullptr) return nullptr;
   for (const auto& item : *leases) {
     if (item.hash != wanted_lock.lock_hash()) continue;
-    auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
-    if (!lease || !lease->self_wait.is_holder_thread_known ||
-        !lease->spec().is_same_lock(wanted_lock) || !lease->is_held())
+    auto lease = unreleased_lease(item);
+    if (!lease || !is_with_acquiring_thread(*lease) || !lease->spec().is_same_lock(wanted_lock) ||
+        !lease->is_held())
       continue;
     if (lease->spec().capacity == exclusive || wanted_lock.options.slots == 1) return lease;
   }
@@ -69,7 +81,7 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
   if (leases == nullptr) return {};
   std::vector<std::shared_ptr<KeyLease>> held_leases;
   for (const auto& item : *leases) {
-    auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
+    auto lease = unreleased_lease(item);
     if (lease && lease->is_held()) held_leases.push_back(std::move(lease));
   }
   return held_leases;
@@ -77,7 +89,7 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
   auto leases = leases_acquired_by_thread();
-  std::erase_if(leases, [](const auto& item) { return !item->self_wait.is_holder_thread_known; });
+  std::erase_if(leases, [](const auto& item) { return !is_with_acquiring_thread(*item); });
   return leases;
 }
 

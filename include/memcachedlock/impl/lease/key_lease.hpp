@@ -179,9 +179,13 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// State for diagnosing a thread that waits for a lock which it holds itself
   /// (acquire/self_wait.hpp).
   struct SelfWait {
-    /// Whether the acquiring thread is still assumed to be the one that will release the lock.
-    /// Cleared when the lock object is moved, because it may then belong to another thread.
-    std::atomic<bool> is_holder_thread_known{true};
+    enum class Holder {
+      acquiring_thread,
+      unknown_thread,  ///< The lock object was moved, so it may belong to another thread.
+      none  ///< The application has released the lock, and a background thread completes the
+            ///< release.
+    };
+    std::atomic<Holder> holder{Holder::acquiring_thread};
     /// The text for loss_advice(). Set while the thread waits for a lock that it already holds, and
     /// kept if the lease expires during that wait.
     std::atomic<const char*> advice{nullptr};

@@ -17,6 +17,7 @@ void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
     for (; !batch.empty(); batch = batch.subspan(1)) {
       ReleaseCall& call = batch.front();
       const bool is_lost = !lock->is_replica && !call.replica->is_held();
+      call.replica->self_wait.holder = KeyLease::SelfWait::Holder::none;
       if (!call.replica->release_async(options)) break;
       call.outcome = !is_breaker_open ? Release::released
                      : is_lost        ? Release::lost

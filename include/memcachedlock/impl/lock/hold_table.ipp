@@ -38,7 +38,8 @@ void HoldTable::State::clear_thread_ownership() noexcept {
   for (LockHold& hold : active_holds) {
     hold.thread.reset();
     for (const KeyHold& key : hold.keys) {
-      if (key.kind == KeyHold::Kind::acquired) key.lease->self_wait.is_holder_thread_known = false;
+      if (key.kind == KeyHold::Kind::acquired)
+        key.lease->self_wait.holder = KeyLease::SelfWait::Holder::unknown_thread;
     }
   }
   is_used_concurrently = false;
