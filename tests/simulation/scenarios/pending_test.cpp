@@ -354,6 +354,43 @@ TEST_F(Turns, DelayNoNestedCallAndNoEventLoop) {
   EXPECT_LT(sim::time_of([&] { lock.lock(); }), 5ms);
 }
 
+TEST_F(Turns, OfLaterKeysAreFreeWhileASetWaits) {
+  start([] { sim::sleep(300ms); }, "a");
+  const auto keys = [] { return std::vector<std::string>{"a", "key"}; };
+  threads.emplace_back(mcl::with_zlock<Conflict>(client, keys, [] {}, {.max_wait = 10s}));
+  sim::sleep(10ms);
+  EXPECT_LT(sim::time_of([&] { call(); }), 10ms);
+}
+
+TEST_F(Turns, EndWhenTheCallJoinsTheQueueInMemcached) {
+  start(300ms);
+  for (const char* const owner : {"first", "second", "third"}) {
+    options.owner = mcl::OwnerId::named(owner);  // A named owner does not use the local queue.
+    start(1ms);
+  }
+  server.start();
+  const sim::Process rival([&] {
+    mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), "key",
+                              [] { sim::sleep(2s); })();
+  });
+  sim::sleep(350ms);
+  EXPECT_EQ(sim::waiters(server), 3);
+}
+
+// Each attempt fails slowly, and only for this key, so the circuit breaker stays closed.
+TEST_F(Calls, AcquireOnlyOnceMoreAfterTheirTurn) {
+  constexpr int count = 6;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command != "add" || !key.ends_with(":key")) return;
+    (void)server.ask("delete memcachedlock:key");
+    sim::sleep(10ms);
+  };
+  for (int call = 0; call < count; ++call) start(300ms);
+  threads.clear();
+  EXPECT_GT(recorder->count(mcl::EventKind::unavailable), count);
+  EXPECT_LE(recorder->count(mcl::EventKind::unavailable), 2 * count);
+}
+
 TEST_F(Turns, AreTakenForEachKeyOfASet) {
   start(100ms);
   const auto keys = [] { return std::vector<std::string>{"a", "key"}; };
