@@ -11,16 +11,17 @@ using memcachedlock::detail::CallerKind;
 using memcachedlock::detail::CircuitBreaker;
 using memcachedlock::detail::Clock;
 using State = CircuitBreaker::State;
+using Result = CircuitBreaker::ProbeResult;
 
 class Breaker : public testing::Test {
  protected:
   void fail(State why = State::silent) {
     breaker.count_failure();
-    breaker.open(why, memcachedlock::Unavailable("the cause"), now += 1ms, 1h);
+    breaker.open(why, memcachedlock::Unavailable("the cause"), now += 1ms, CallerKind::fail_open);
   }
-  State probe() {
+  State probe(Result result = Result::fast) {
     now += 10ms;
-    breaker.note_probe(now, now);
+    breaker.note_probe(result, now, now);
     return breaker.state(now);
   }
   /// Returns for how many milliseconds the server is skipped after its first good probe.
@@ -30,7 +31,7 @@ class Breaker : public testing::Test {
     return time;
   }
 
-  CircuitBreaker breaker{"server"};
+  CircuitBreaker breaker{"server", 1h};
   Clock::time_point now = Clock::now();
 };
 
@@ -75,7 +76,7 @@ TEST_F(Breaker, BeginsAProbationAnewAfterAFailedProbe) {
 
   const auto began = now += 100ms;
   fail();
-  breaker.note_probe(began, now);
+  breaker.note_probe(Result::fast, began, now);
   EXPECT_EQ(breaker.state(now), State::silent);
   EXPECT_EQ(probation(), 200);
 }
@@ -85,8 +86,36 @@ TEST_F(Breaker, ClosesWithoutNewsOrIfTheServerIsKnownToBeBack) {
   EXPECT_EQ(breaker.state(now + 59min), State::silent);
   EXPECT_EQ(breaker.state(now + 1h), State::closed);
   fail();
-  CircuitBreaker("server").close_all();
+  CircuitBreaker::close_all("server");
   EXPECT_EQ(breaker.state(now), State::closed);
+}
+
+TEST_F(Breaker, NeedsAFastProbeOnlyIfTheServerWasSlow) {
+  fail();
+  EXPECT_EQ(probe(Result::failed), State::silent);
+  EXPECT_EQ(probe(Result::slow), State::closed);
+  fail(State::slow);
+  EXPECT_EQ(probe(Result::slow), State::slow);
+  EXPECT_EQ(probe(Result::fast), State::half_open);
+}
+
+TEST_F(Breaker, IsNotReopenedByAProbe) {
+  fail();
+  CircuitBreaker::close_all("server");
+  breaker.open(State::refusing, memcachedlock::Unavailable("late"), now, CallerKind::probe);
+  EXPECT_EQ(breaker.state(now), State::closed);
+}
+
+TEST_F(Breaker, BacksOffItsProbesOnlyWhileTheServerRefuses) {
+  fail(State::refusing);
+  probe(Result::failed);
+  EXPECT_EQ(breaker.next_probe_at() - now, 20ms);
+  now += 2s;
+  probe(Result::failed);
+  EXPECT_EQ(breaker.next_probe_at() - now, 250ms);
+  fail(State::silent);
+  probe(Result::failed);
+  EXPECT_EQ(breaker.next_probe_at() - now, 20ms);
 }
 
 }  // namespace

@@ -39,7 +39,8 @@ class SickServer : public testing::Test {
   /// Returns whether a third call runs, beside two that fill the queue of their key.
   [[nodiscard]] bool fill_queue(sim::Time delay) {
     delay_reads(delay);
-    const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2});
+    const auto write =
+        mcl::with_zlock<Conflict>(client, "busy", [] { sim::sleep(3ms); }, {.max_pending = 2});
     const std::jthread first(write);
     sim::sleep(1ms);
     const std::jthread second(write);
@@ -115,7 +116,7 @@ TEST_F(SickServer, ThatIsSkippedAsSlowStillExtendsALeaseForAStrictLevel) {
   EXPECT_NO_THROW(inner.lock());
 }
 
-TEST_F(SickServer, ThatHoldsUpASetIsSkippedSoonerButOnlyWithMaxPending) {
+TEST_F(SickServer, ThatHoldsUpASetIsSkippedOnlyWithMaxPending) {
   mcl::Lock rival(mcl::MemcachedClient("locks.test"), "busy");
   const auto keys = [] { return std::vector<std::string>{"a", "busy"}; };
   const auto waits_for_rival = [&](sim::Time delay, int max_pending) {
@@ -229,6 +230,69 @@ TEST_F(SickServer, ThatRefusesConnectionsIsNotLookedUpByEachCall) {
     EXPECT_TRUE(runs_locked());
     (void)share_of_waits(4s);
   }
+}
+
+TEST_F(SickServer, ThatRefusesConnectionsIsSkippedByItsIpAddressToo) {
+  const auto write =
+      mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), "key", [] {});
+  sim::faults.latency = 1ms;
+  server.stop();
+  write();
+  for (int call = 0; call < 100; ++call, sim::sleep(100ms)) EXPECT_LT(sim::time_of(write), 1ms);
+}
+
+TEST_F(SickServer, IsTriedByTheFirstCallAfterTheProbesHaveStopped) {
+  server.stop();
+  ASSERT_FALSE(runs_locked());
+  sim::sleep(6s);
+  server.start();
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatStaysSlowIsTriedAgainAfterFiveSeconds) {
+  ASSERT_TRUE(runs_locked());
+  sim::sleep(2s);
+  ASSERT_TRUE(runs_locked());
+  server.lets_pass = [](const sim::Host&) {
+    sim::sleep(9ms);
+    return true;
+  };
+  mcl::Lock rival(mcl::MemcachedClient("locks.test"), "busy");
+  rival.lock();
+  (void)share_of_waits(1s);
+  mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2})();
+  sim::sleep(4s);
+  EXPECT_FALSE(runs_locked());
+  sim::sleep(1s);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatIsSlowIsNotSkippedForLongHolds) {
+  delay_reads(20ms);
+  const auto write =
+      mcl::with_zlock<Conflict>(client, "a", [] { sim::sleep(100ms); }, {.max_pending = 4});
+  write();
+  delay_reads(20ms);
+  {
+    const std::jthread first(write);
+    const std::jthread second(write);
+  }
+  EXPECT_EQ(recorder->count(mcl::EventKind::proceeded_unlocked), 0);
+}
+
+// While the breaker is open, a background thread completes each release.
+TEST_F(SickServer, DoesNotMakeAThreadTheHolderOfAKeyThatItHasReleased) {
+  mcl::ZLock<Conflict> lock(client, "mine");
+  lock.lock();
+  const std::jthread waiter(
+      [&] { mcl::with_lock(mcl::MemcachedClient("locks.test"), "mine", [] {})(); });
+  sim::sleep(10ms);
+  server.pause(200ms);
+  ASSERT_FALSE(runs_locked());
+  lock.unlock();
+  lock.lock();
+  lock.unlock();
+  EXPECT_TRUE(lines[mcl::WarningKind::self_wait].empty());
 }
 
 TEST_F(SickServer, ThatIsReplacedIsAnOutage) {

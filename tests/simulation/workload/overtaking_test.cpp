@@ -3,11 +3,9 @@
 #include <algorithm>
 #include <deque>
 #include <list>
-#include <memory>
 #include <string>
 #include <vector>
 
-#include "../../support/recorder.hpp"
 #include "scenario.hpp"
 #include "workload/store.hpp"
 
@@ -62,21 +60,13 @@ class HotKey {
     // When an outage begins, a call may get its turn before an earlier call has detected the
     // outage.
     max_overtakes_ = 1;
-    sim::sleep(outage_ - 2ms);
-    const int failures = recorder_->count(mcl::EventKind::unavailable);
-    sim::sleep(2ms);
-    if (fault_ != Fault::crash) return;
-
-    // Waiters detect a refused connection one after another. If the server recovers in the middle
-    // of that, the rest of the queue locks ahead of the calls that already wait for turns.
-    if (recorder_->count(mcl::EventKind::unavailable) > failures + 1) max_overtakes_ = threads_;
-    server_.start();
+    sim::sleep(outage_);
+    if (fault_ == Fault::crash) server_.start();
   }
 
   void serve() {
     mcl::ClientOptions options;
     options.connect_timeout = options.operation_timeout = network_timeout_;
-    options.observer = recorder_;
     const mcl::MemcachedClient client(server_.address(), options);
     mcl::with_zlock<Conflict>(client, "first", [] {})();
     Waiting waiting;
@@ -134,7 +124,6 @@ class HotKey {
                            ? Fault::none
                            : one_of({Fault::hang, Fault::hang, Fault::partition, Fault::crash});
   const Time outage_ = fault_ == Fault::none ? 0s : between(network_timeout_, 600ms);
-  const std::shared_ptr<Recorder> recorder_ = std::make_shared<Recorder>();
   int max_overtakes_ = 0;
   bool is_over_ = false;
   int finished_ = 0;

@@ -25,7 +25,7 @@ struct PeerResponse {
   std::string error = {};  ///< Empty if the read succeeded.
 };
 /// Reads the metadata of all `servers` in parallel. If a read takes long to fail, as with a
-/// timeout, opens that server's circuit breaker for 5 s.
+/// timeout, opens that server's circuit breaker.
 std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers, const Key& key);
 
 /// Updates the client's server lists from the metadata of `server`. If that metadata conflicts with

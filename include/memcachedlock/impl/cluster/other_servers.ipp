@@ -16,18 +16,15 @@ namespace memcachedlock::detail {
 namespace {
 
 void read_peer_metadata(PeerResponse& response, const Key& key) {
-  constexpr std::chrono::seconds breaker_open_duration{5};
   Server& server = *response.from;
   const auto began = Clock::now();
   try {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Open the circuit breaker only if the request took long to fail. A server that refuses
-    // connections immediately costs callers no time, and may recover soon.
+    // Mark an unresponsive server, so that later reads of the metadata do not wait for it again.
     if (server.is_slow_failure(Clock::now() - began)) {
-      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(),
-                            breaker_open_duration);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), CallerKind::quorum);
     }
   } catch (const std::exception& error) {
     response.error = error.what();

@@ -37,11 +37,16 @@ bool is_in_server_lists(const Cluster& cluster, const Server& server) {
   return std::ranges::find(listed_servers, &server) != listed_servers.end();
 }
 
+void note_successful_probe(Server& server, Clock::time_point began) {
+  using Result = CircuitBreaker::ProbeResult;
+  server.breaker().note_probe(server.is_slow() ? Result::slow : Result::fast, began, Clock::now());
+}
+
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
   try {
     const auto began = Clock::now();
     const Snapshot snapshot = read_metadata(server, {}, limit);
-    server.breaker().note_probe(began, Clock::now());
+    note_successful_probe(server, began);
     (void)cluster.admit(server, placeholder_key(), snapshot, lease, RestartGuard::off);
   } catch (const Error& error) {
     const auto kind =
@@ -109,12 +114,13 @@ class RecoveryProbe final : public Scheduler::Task {
     if (began >= breaker.next_probe_at()) {
       try {
         const CallerScope scope(CallerKind::probe);
-        (void)read_metadata(server_, {});
+        // Callers that skip the server repeat the probe's error, with their key in place of this
+        // one.
+        (void)read_metadata(server_, placeholder_key().text());
+        note_successful_probe(server_, began);
       } catch (const Error&) {
-        // Nothing needs to be done here. If this failure should keep the circuit breaker open,
-        // Server has already recorded it.
+        breaker.note_probe(CircuitBreaker::ProbeResult::failed, began, Clock::now());
       }
-      breaker.note_probe(began, Clock::now());
     }
 
     // Normally, probe until the server recovers. In two cases, probe only on demand, which means
@@ -122,14 +128,17 @@ class RecoveryProbe final : public Scheduler::Task {
     //
     // The first is a server that is no longer in use, for example because no MemcachedClient is
     // left. Each running probe holds a reference to the cluster, so overlapping probes could keep
-    // it alive forever. The second is a failure that is expensive to repeat, such as a failing TLS
-    // handshake.
-    const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
+    // it alive forever. The second is a server that refuses requests, because each probe may
+    // repeat expensive work such as a TLS handshake.
+    const bool is_refusing = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use =
         cluster->client_object_count > 0 && is_in_server_lists(*cluster, server_);
-    const bool should_continue =
-        (is_in_use && !is_costly_to_retry) || Clock::now() < keep_probing_until_.load();
-    return should_continue ? std::optional(next_probe_times(server_)) : std::nullopt;
+    if ((is_in_use && !is_refusing) || Clock::now() < keep_probing_until_.load())
+      return next_probe_times(server_);
+
+    // Nothing would notice a recovery from now on, so the next caller must try the server itself.
+    breaker.close();
+    return std::nullopt;
   }
 
   void note_server_skipped() noexcept {

@@ -58,6 +58,8 @@ class Connection {
   [[nodiscard]] bool is_open() const noexcept {
     return first_response_at_ != Clock::time_point::max();
   }
+  /// Whether the server has responded since begin().
+  [[nodiscard]] bool has_response() const noexcept { return has_response_; }
   /// Whether the CAS id in `cas` may be sent over this connection. That requires proof that the
   /// server has not restarted since the id was read, because a restarted server reuses CAS ids.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
@@ -151,7 +153,7 @@ class Connection {
   /// too long to be valid. A valid response should be accepted even after an abort, because it may
   /// have arrived in time while this thread was descheduled.
   void throw_if_aborted() const;
-  void mark_open() noexcept;
+  void note_response() noexcept;
 
   const ServerAddress& server_;
   const ClientOptions& options_;
@@ -164,6 +166,7 @@ class Connection {
   Clock::time_point first_response_at_ = Clock::time_point::max();
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
+  bool has_response_ = false;
   bool was_server_added_to_handle_ = false;
   std::string peer_address_;
   std::optional<int> descriptor_;

@@ -319,7 +319,7 @@ void Connection::read_gets_response(const OnItem& on_item) {
   if (code != MEMCACHED_SUCCESS && code != MEMCACHED_END && code != MEMCACHED_NOTFOUND) {
     fail(code);
   }
-  mark_open();
+  note_response();
 }
 
 /// Parses the server metadata. It rarely changes, so the previous result is reused if `text` is the
@@ -361,16 +361,12 @@ CasResult Connection::compare_and_swap(std::string_view key, std::string_view va
   if (!value.empty()) throw_if_aborted();
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);
-  switch (code) {
-    case MEMCACHED_SUCCESS:
-      return CasResult::done;
-    case MEMCACHED_DATA_EXISTS:
-      return CasResult::changed;
-    case MEMCACHED_NOTFOUND:
-      return CasResult::absent;
-    default:
-      fail(code);
-  }
+  if (code != MEMCACHED_SUCCESS && code != MEMCACHED_DATA_EXISTS && code != MEMCACHED_NOTFOUND)
+    fail(code);
+
+  note_response();
+  if (code == MEMCACHED_SUCCESS) return CasResult::done;
+  return code == MEMCACHED_DATA_EXISTS ? CasResult::changed : CasResult::absent;
 }
 
 void Connection::send_without_reply(const Write& request) {
@@ -474,6 +470,7 @@ void Connection::begin(std::chrono::milliseconds limit) {
   if (!was_server_added_to_handle_) resolve_and_add_server();
   if (tls_relay_) tls_relay_->begin();
   request_sent_at_ = Clock::now();
+  has_response_ = false;
   set_socket_timeout(limit);
   if (!needs_auth_) return;
 
@@ -513,7 +510,8 @@ int Connection::descriptor() {
   return descriptor_.value_or(-1);
 }
 
-void Connection::mark_open() noexcept {
+void Connection::note_response() noexcept {
+  has_response_ = true;
   if (!is_open()) first_response_at_ = Clock::now();
 }
 
@@ -591,7 +589,7 @@ Statistics Connection::statistics(const char* group) {
   if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.
   if (const auto code = memcached_last_error(handle_.get()); memcached_failed(code)) fail(code);
-  mark_open();
+  note_response();
   return stats;
 }
 

@@ -16,9 +16,9 @@ namespace memcachedlock::detail {
 [[nodiscard]] std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hold,
                                                            const WaitContext& wait);
 
-/// Call this when a multi-key acquire holds some keys and waits for `contended_lock`. If the server
-/// of `contended_lock` is slow, this may open its circuit breaker, so that fail-open locks bypass
-/// the server.
+/// Call this, within the lock's breaker_scope(), whenever an acquire waits for `contended_lock`. If
+/// the wait is due to a slow server, this may open its circuit breaker, so that fail-open locks
+/// bypass the server (PROTOCOL.md, "Circuit breaker").
 void bypass_server_if_slow(const RoutedLock& contended_lock);
 
 }  // namespace memcachedlock::detail

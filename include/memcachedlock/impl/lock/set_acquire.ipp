@@ -184,12 +184,12 @@ std::optional<NextStep> SetAcquire::keep_waiting_for_current_key(NextStep next_s
   const auto restart_guard_end = acquire.blocked_until();
   has_waited_for_any_key_ = has_waited_for_any_key_ || acquire.is_contended() || restart_guard_end;
   if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, read_ahead_if_due());
+  if (acquire.is_contended()) bypass_server_if_slow(acquire.blocking_lock());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
   // The current key's server has restarted or is down. Release the keys that are already held, so
   // that this wait does not block keys on other servers.
   if (restart_guard_end) return release_all_and_restart(*restart_guard_end);
 
-  if (acquire.is_contended()) bypass_server_if_slow(acquire.blocking_lock());
   next_step.due =
       std::min<Clock::time_point>({next_step.due, next_extension_at_, Clock::now() + max_sleep});
   return next_step;

@@ -17,8 +17,7 @@ struct ServiceProblem {
   /// What is wrong and how to fix it. An error message puts this text after the server's name, or
   /// after "is unavailable:" if the problem is transient.
   std::string text;
-  bool is_transient = false;      ///< The problem may resolve itself.
-  bool is_not_listening = false;  ///< Nothing is listening at the address.
+  bool is_transient = false;  ///< The problem may resolve itself.
 };
 
 /// Probes the server to improve the message of an error that the caller throws in any case. The

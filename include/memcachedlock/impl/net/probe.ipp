@@ -212,8 +212,6 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     // The probe's own failure serves as the diagnosis, unless it is a timeout. A timeout reveals
     // nothing, so the caller then throws its original error.
     if (failure.kind == Failure::Kind::misconfigured) return ServiceProblem{failure.what()};
-    if (failure.kind == Failure::Kind::not_listening)
-      return ServiceProblem{.text = failure.what(), .is_transient = true, .is_not_listening = true};
     if (failure.kind != Failure::Kind::timeout) return transient_problem(failure.what());
   }
   return std::nullopt;

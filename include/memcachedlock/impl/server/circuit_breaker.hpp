@@ -32,32 +32,22 @@ enum class CallerKind {
 
 /// The circuit breaker of one client for one server. It sends no requests. Thread-safe.
 ///
-///     from              event                                           to
-///     any state         open(silent), open(refusing)                    silent, refusing
-///     closed            open(slow), which other states ignore           slow
-///     silent, refusing  a good probe, if no half-open period is due     closed
-///     silent, refusing  a good probe, if a half-open period is due      half_open
-///     slow              a good probe                                    half_open
-///     half_open         a good probe after the half-open period         closed
-///     any state         no failure or probe for `auto_close_after`      closed
-///     any state         close(), close_all()                            closed
-///
-/// A probe is good unless a failure opened the breaker again while the probe ran. Even a probe that
-/// fails quickly is good, unless retries are expensive, because callers lose no time by trying such
-/// a server. The half-open period is a trial period in which only fail-open callers still skip the
-/// server. It is due if the server has failed again soon after a recovery (see
-/// next_half_open_period()), or if a failure interrupted the previous half-open period.
+/// A failure opens the breaker, and the breaker closes once probes have succeeded for the half-open
+/// period, which is usually zero (see next_half_open_period()).
 class CircuitBreaker {
  public:
   enum class State {
     closed,    ///< All callers send requests to the server.
     silent,    ///< A request timed out. Fail-open and quorum callers skip the server.
-    refusing,  ///< A request failed fast, but retries are costly. Fail-open callers skip it.
-    slow,      ///< Requests pile up behind slow responses. Fail-open callers skip the server.
+    refusing,  ///< A request failed fast. Fail-open callers skip it.
+    slow,      ///< Calls wait behind slow responses. Fail-open callers skip the server.
     half_open  ///< The server seems to have recovered, but fail-open callers still skip it.
   };
+  enum class ProbeResult { failed, slow, fast };
 
-  explicit CircuitBreaker(const std::string& server);
+  /// The breaker closes by itself `max_open_time` after the last failure, so that a server is not
+  /// skipped forever if no probe runs or if the server is merely far away.
+  CircuitBreaker(const std::string& server, Clock::duration max_open_time);
 
   [[nodiscard]] State state(Clock::time_point now) const noexcept;
   [[nodiscard]] bool skips(CallerKind caller) const noexcept;
@@ -69,22 +59,18 @@ class CircuitBreaker {
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe_at() const noexcept;
 
-  /// Opens the breaker after a failure. `new_state` is `silent`, `refusing` or `slow`, and `slow`
-  /// is ignored unless the breaker is closed. The breaker closes by itself once `auto_close_after`
-  /// has passed since the last failure and the start of the last probe, so a server is not skipped
-  /// forever if no probe runs.
-  void open(State new_state, const Error& cause, Clock::time_point now,
-            Clock::duration auto_close_after);
-  /// Records that a background request to the server has finished, which may close the breaker. The
-  /// request counts as a sign of recovery, whatever its result, unless open() has recorded a
-  /// failure since it `began`.
-  void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
+  /// Records a failure. `new_state` is `silent`, `refusing` or `slow`. Only a closed breaker
+  /// becomes `slow`, and a probe can only keep the breaker open, because its failure may be
+  /// outdated.
+  void open(State new_state, const Error& cause, Clock::time_point now, CallerKind caller);
+  /// Records that a background request has finished, which may close the breaker.
+  void note_probe(ProbeResult result, Clock::time_point began, Clock::time_point now) noexcept;
   void count_response() noexcept { response_count_.fetch_add(1, std::memory_order_relaxed); }
   void count_failure() noexcept { failure_count_.fetch_add(1, std::memory_order_relaxed); }
   void close() noexcept { state_.store(State::closed); }
-  /// Closes this server's breaker in every client of this process. Call this when the server is
+  /// Closes the server's breaker in every client of this process. Call this when the server is
   /// known to have recovered.
-  void close_all() noexcept { ++close_all_counter_->count; }
+  static void close_all(const std::string& server);
 
  private:
   struct Outage {
@@ -92,7 +78,6 @@ class CircuitBreaker {
     Clock::time_point began{};
     Clock::time_point last_failure_at{};
     Clock::time_point last_probe_at{};
-    Clock::duration auto_close_after{};
     Clock::duration half_open_period{};
     Clock::time_point half_open_until{};  // unset until a probe first shows a recovery
     // When a probe last closed the breaker, which ended the previous outage.
@@ -110,6 +95,7 @@ class CircuitBreaker {
                                              Clock::time_point now) const noexcept;
   [[nodiscard]] Clock::duration next_half_open_period(const Outage& outage) const noexcept;
 
+  const Clock::duration max_open_time_;
   const std::shared_ptr<CloseAllCounter> close_all_counter_;
   // Atomic, so that checking a closed breaker does not take the mutex.
   mutable std::atomic<State> state_{State::closed};

@@ -9,8 +9,12 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-CircuitBreaker::CircuitBreaker(const std::string& server)
-    : close_all_counter_(shared_by_name<CloseAllCounter>(server)) {}
+CircuitBreaker::CircuitBreaker(const std::string& server, Clock::duration max_open_time)
+    : max_open_time_(max_open_time), close_all_counter_(shared_by_name<CloseAllCounter>(server)) {}
+
+void CircuitBreaker::close_all(const std::string& server) {
+  ++shared_by_name<CloseAllCounter>(server)->count;
+}
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
@@ -24,8 +28,7 @@ CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcep
 
 CircuitBreaker::State CircuitBreaker::state_after_auto_close(const Outage& outage,
                                                              Clock::time_point now) const noexcept {
-  const bool has_auto_closed =
-      now >= std::max(outage.last_failure_at, outage.last_probe_at) + outage.auto_close_after;
+  const bool has_auto_closed = now >= outage.last_failure_at + max_open_time_;
   if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_counter_->count.load())
     state_.store(State::closed);
   return state_.load();
@@ -36,33 +39,32 @@ std::shared_ptr<const SharedFailure> CircuitBreaker::cause() const noexcept {
 }
 
 void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point now,
-                          Clock::duration auto_close_after) {
+                          CallerKind caller) {
   assert(new_state != State::closed && new_state != State::half_open);
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(cause));
   const auto outage = outage_.lock();
   if (state_after_auto_close(*outage, now) == State::closed) {
+    if (caller == CallerKind::probe) return;
     outage->began = now;
     outage->last_probe_at = outage->half_open_until = {};
   } else if (new_state == State::slow) {
     return;  // the breaker is already open, and `slow` must not replace a more severe state
   }
 
-  // If the server is rejecting requests, delay the first probe by pretending that one has just run.
-  // A probe only reads, so it can succeed while writes are still rejected (for example, when memory
-  // is full). An immediate probe would then close the breaker too early.
-  if (new_state == State::refusing) outage->last_probe_at = now;
   outage->cause.swap(failure);
   outage->last_failure_at = now;
-  outage->auto_close_after = auto_close_after;
   outage->close_all_count_at_last_failure = close_all_counter_->count.load();
   state_.store(new_state);
 }
 
-void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) noexcept {
+void CircuitBreaker::note_probe(ProbeResult result, Clock::time_point began,
+                                Clock::time_point now) noexcept {
   const auto outage = outage_.lock();
   const State previous_state = state_after_auto_close(*outage, now);
   outage->last_probe_at = began;
-  if (previous_state == State::closed || outage->last_failure_at > began) return;
+  const bool shows_recovery =
+      previous_state == State::slow ? result == ProbeResult::fast : result != ProbeResult::failed;
+  if (previous_state == State::closed || !shows_recovery || outage->last_failure_at > began) return;
 
   // The server seems to have recovered, so begin the half-open period, in which fail-open callers
   // still skip it. The length is chosen once per outage, so a further failure restarts the period
@@ -104,14 +106,16 @@ Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) cons
                                      max_half_open_period);
 }
 
-/// Returns when to test the server again. In the `refusing` state probes are infrequent, because
-/// each repeats costly work such as a TLS handshake. In the `half_open` state they are frequent, so
-/// that even a short stall of the server is noticed.
+/// Returns when to test the server again. In the `refusing` state the probes back off, because each
+/// may repeat costly work such as a TLS handshake. Otherwise they are frequent, so that even a
+/// short stall during the half-open period is noticed.
 Clock::time_point CircuitBreaker::next_probe_at() const noexcept {
-  const auto last_probe_at = outage_.lock()->last_probe_at;
-  const State current_state = state_.load();
-  if (current_state == State::refusing) return last_probe_at + milliseconds(250);
-  return last_probe_at + milliseconds(current_state == State::half_open ? 20 : 50);
+  constexpr milliseconds min_interval{20};
+  const milliseconds max_interval =
+      state_.load() == State::refusing ? milliseconds(250) : min_interval;
+  const auto outage = outage_.lock();
+  const auto backoff = (outage->last_probe_at - outage->began) / 4;
+  return outage->last_probe_at + std::clamp<Clock::duration>(backoff, min_interval, max_interval);
 }
 
 }  // namespace memcachedlock::detail

@@ -21,11 +21,6 @@ class RequestErrors {
   /// connection. `has_responded_before` means that the server has responded as memcached before.
   [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure,
                                                        bool has_responded_before) const;
-  /// Whether every retry would repeat expensive work, namely a name lookup, TLS handshake,
-  /// authentication or diagnose(). This is false for a stopped server with a numeric address, which
-  /// refuses connections immediately and may recover at any moment.
-  [[nodiscard]] bool is_costly_to_retry(const Failure& failure,
-                                        const std::optional<ServiceProblem>& cause) const;
 
   [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
   /// Throws Unavailable or ServerError.

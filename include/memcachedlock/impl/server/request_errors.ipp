@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include "../base/text.hpp"
-#include "../net/resolver.hpp"
 #include "../platform/scheduler.hpp"
 #include "request_scopes.hpp"
 
@@ -76,16 +75,6 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
                   "slow, or raise ClientOptions::connections{}",
                   server_name_, options_.connections, waited.count(), key_suffix_for_message(key)),
       std::string(key), server_name_);
-}
-
-bool RequestErrors::is_costly_to_retry(const Failure& failure,
-                                       const std::optional<ServiceProblem>& cause) const {
-  using Kind = Failure::Kind;
-  if (has_hostname(address_)) return true;
-  if (failure.kind == Kind::not_listening || (cause && cause->is_not_listening)) return false;
-  const bool was_connection_closed =
-      failure.kind == Kind::disconnected || failure.kind == Kind::connection_rejected;
-  return !was_connection_closed || cause || options_.tls;
 }
 
 }  // namespace memcachedlock::detail

@@ -195,8 +195,7 @@ class RoutedLock {
   [[nodiscard]] bool is_slowed_by_server() const {
     constexpr std::chrono::milliseconds min_significant_latency{5};
     const Clock::duration round_trip = server_->round_trips().smoothed();
-    return round_trip >= min_significant_latency && 4 * round_trip >= spec_->stats.hold().typical &&
-           !is_breaker_open();
+    return round_trip >= min_significant_latency && 4 * round_trip >= spec_->stats.hold().typical;
   }
 
   /// Returns the hash that identifies this key at this server in KeyStats.

@@ -111,7 +111,7 @@ class Server::State {
   /// test's next call reaches the server without waiting for a successful probe.
   void resume() {
     socket_server->resume();
-    detail::CircuitBreaker(address).close_all();
+    detail::CircuitBreaker::close_all(address);
   }
 
   const std::string directory = make_private_directory();

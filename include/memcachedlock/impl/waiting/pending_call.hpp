@@ -45,10 +45,6 @@ class PendingCall {
   /// Returns the wait deadline of the call's first acquire. Retries of the call use it if they have
   /// no deadline of their own.
   [[nodiscard]] Deadline deadline() const noexcept { return registration_.place->second.deadline; }
-  /// Whether the call queued behind others and took the last place that `max_pending` allows.
-  [[nodiscard]] bool took_last_pending_slot() const noexcept {
-    return registration_.took_last_pending_slot;
-  }
   /// Lets nested acquires by the same owner reuse this place in the queue, so that they do not
   /// count against `max_pending`. Must be called when this call has finished waiting.
   void allow_reentry() const noexcept { registration_.place->second.allows_reentry.store(true); }
@@ -101,7 +97,6 @@ class PendingCall {
     Places::iterator place = {};
     unsigned generation = 0;
     bool reuses_owner_queue_place = false;
-    bool took_last_pending_slot = false;
     bool arrived_while_others_took_turns = false;
   };
   explicit PendingCall(const Registration& registration) noexcept : registration_(registration) {}

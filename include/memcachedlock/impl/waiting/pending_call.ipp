@@ -84,7 +84,6 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       registration.place->second.deadline = deadline;
       registration.place->second.arrival_number = ++queue.last_arrival_number;
       registration.place->second.allows_reentry.store(false);
-      registration.took_last_pending_slot = max_pending > 1 && queue.places.size() == max_pending;
     }
     ++registration.place->second.call_count;
 

@@ -25,7 +25,7 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
 /// Returns a suffix for a queue warning if a slow server is causing the queue, and otherwise an
 /// empty string.
 std::string slow_server_hint(const RoutedLock& lock) noexcept {
-  if (!lock.is_slowed_by_server()) return {};
+  if (!lock.is_slowed_by_server() || lock.is_breaker_open()) return {};
   return text_or_out_of_memory([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
                        lock.server().round_trips().smoothed() / std::chrono::milliseconds(1));
