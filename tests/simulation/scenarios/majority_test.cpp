@@ -321,24 +321,58 @@ TEST_F(Majority, IsNotKeptFromAServerByAWaiter) {
   waiter.kill();
 }
 
-// Fault: two servers are lost while clients wait. Promise: each gets an error, and they do not pass
-// the first server among themselves for ever.
+// Fault: two servers are lost while clients wait. Promise: each gets an error after at most one
+// more round, so they do not pass the remaining server among themselves forever.
 TEST_F(Majority, IsNotWaitedForWithoutTwoServers) {
+  constexpr int count = 20;
   const auto all = servers_in_order();
+  const bool is_first_server_lost = sim::chance(0.5);
   mcl::MajorityLock lock(client, "key");
   lock.lock();
   const int before = recorder->count(mcl::EventKind::contended);
-  std::vector<std::jthread> waiters;
-  for (int i = 0; i < 6; ++i) {
-    waiters.emplace_back(
-        [&] { EXPECT_THROW(lock_once(mcl::MajorityLock(client, "key")), mcl::Unavailable); });
+  if (is_first_server_lost) all[0]->stop();
+  std::array<std::jthread, count> waiters;
+  for (std::jthread& waiter : waiters) {
+    waiter = std::jthread([&] {
+      EXPECT_THROW((void)mcl::MajorityLock(client, "key").try_lock_for(20s), mcl::Unavailable);
+    });
   }
-  sim::await([&] { return recorder->count(mcl::EventKind::contended) == before + 6; });
-  all[1]->stop();
+  sim::await([&] { return recorder->count(mcl::EventKind::contended) == before + count; });
+  if (!is_first_server_lost) all[1]->stop();
   all[2]->stop();
+  // With the higher latency, one pass through the waiters outlasts the pause between rounds.
+  if (sim::chance(0.5)) sim::faults.latency = 10ms;
+  const sim::Time round_trip = 3 * sim::faults.latency;
+  const sim::Time pass = count * 6 * round_trip;
   (void)lock.release();
-  // A waiter that had to queue retries after 500 ms, so in the worst case one gives up per round.
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiters.clear(); }), 0s, 6 * 500ms + 50ms));
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiters = {}; }), 0s, 550ms + 2 * pass));
+}
+
+// Fault: two rounds fail because of different servers, one of which recovers while the client is
+// queued. Promise: the client does not give up, because a quorum is available.
+TEST_F(Majority, IsWaitedForWhileDifferentServersFail) {
+  const auto all = servers_in_order();
+  const auto set_reachable = [&](std::size_t rank, bool is_reachable) {
+    all.at(rank)->lets_pass = [is_reachable](const sim::Host&) { return is_reachable; };
+  };
+  put_holder(*all[1], items[1]);
+  set_reachable(0, false);
+  const std::jthread waiter([&] { EXPECT_NO_THROW(lock_once(mcl::MajorityLock(client, "key"))); });
+  sim::sleep(1s);
+  set_reachable(0, true);
+  put_holder(*all[0], items[0]);
+  sim::sleep(10s);
+  set_reachable(1, false);  // The first round ends, and the second waits at server 0.
+  sim::sleep(2s);
+  set_reachable(1, true);
+  sim::sleep(10s);
+  set_reachable(0, false);  // The second round continues at server 1.
+  sim::sleep(2s);
+  set_reachable(0, true);
+  all[0]->ask("delete " + items[0]);
+  sim::sleep(10s);
+  set_reachable(2, false);
+  all[1]->ask("delete " + items[1]);
 }
 
 // Fault: a server hangs while the lock is held. Promise: only one extension waits for it.

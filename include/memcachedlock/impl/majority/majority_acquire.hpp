@@ -42,7 +42,7 @@ class MajorityAcquire final : public KeyAcquire {
     /// waiting for them.
     bool is_reacquiring_released_ranks = false;
     bool has_waited_for_holder = false;
-    std::size_t unavailable_server_count = 0;
+    Ranks unavailable_ranks = {};
     /// The earliest time at which a server that was recently restarted, or is down, is worth
     /// another attempt.
     Clock::time_point earliest_server_retry_at = Clock::time_point::max();
@@ -67,6 +67,7 @@ class MajorityAcquire final : public KeyAcquire {
   RoutedLock blocking_lock_;
   Server* server_;
   std::optional<Round> round_;
+  Ranks unavailable_ranks_of_last_round_;
   Clock::time_point next_round_at_{};
   Replicas held_replicas_;
 

@@ -98,10 +98,13 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
   } catch (const Error& error) {
     if (!is_outage(error) || !replica_acquire_) throw;
     end_replica_acquire();
-    if (++round_->unavailable_server_count <= max_replicas - spec().quorum_size())
+    if (round_->unavailable_ranks.set(rank_).count() <= max_replicas - spec().quorum_size())
       return begin_next_replica();
-    if (wait().has_deadline_passed() || !(round_->has_waited_for_holder || spec().retries(error)))
-      throw;
+    // A server may have recovered while this round waited in a queue. Give up if the same servers
+    // fail again, or the waiters would keep queuing behind each other at the remaining server.
+    const bool may_have_recovered = round_->has_waited_for_holder &&
+                                    round_->unavailable_ranks != unavailable_ranks_of_last_round_;
+    if (wait().has_deadline_passed() || !(may_have_recovered || spec().retries(error))) throw;
     if (spec().retries(error)) {
       round_->earliest_server_retry_at = Clock::now() + pause_between_rounds;
       wait().has_waited_for_server = true;
@@ -204,6 +207,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
 /// round released replicas during a long wait, because those may be free now.
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
+  unavailable_ranks_of_last_round_ = round.unavailable_ranks;
   const bool is_blocked_by_restart_guard =
       round.earliest_server_retry_at != Clock::time_point::max();
   if (is_blocked_by_restart_guard && round.released_ranks.none()) warn_of_restart_guard();
