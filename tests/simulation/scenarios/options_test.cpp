@@ -10,7 +10,7 @@ class LeaseOptions : public testing::Test {
     (void)mcl::move_servers(client, next.address(), {.part = mcl::MoveOptions::Part::begin});
   }
 
-  const sim::Server server;
+  sim::Server server;
   const mcl::MemcachedClient client{server.address()};
 };
 
@@ -65,6 +65,35 @@ TEST_F(LeaseOptions, ALongerLeaseOutlastsAMove) {
   begin_move_to(next);
   EXPECT_TRUE(outer.extend());
   EXPECT_GT(inner.remaining(), 299s);
+}
+
+TEST_F(LeaseOptions, ARenewalDuringAMoveKeepsALongerLease) {
+  const sim::Server next;
+  mcl::RLock outer(client, "key", {.timeout = 3s, .renew = true});
+  mcl::RLock inner(client, "key", {.timeout = 60s});
+  outer.lock();
+  inner.lock();
+  EXPECT_TRUE(inner.extend());
+  begin_move_to(next);
+  for (const sim::Time end = sim::now() + 25s; sim::now() < end; sim::sleep(100ms))
+    ASSERT_GT(inner.remaining(), 35s);
+  EXPECT_NE(next.get("memcachedlock:key"), "");
+  // A later server list change must wait for this lease too.
+  const std::string metadata = next.get("memcachedlock:^server");
+  EXPECT_NE(metadata.find(" 60000"), std::string::npos) << metadata;
+}
+
+TEST_F(LeaseOptions, AFailedReleaseIsRetriedThroughoutALongerLease) {
+  mcl::RLock outer(client, "key", {.timeout = 3s});
+  mcl::RLock inner(client, "key", {.timeout = 5min});
+  outer.lock();
+  inner.lock();
+  EXPECT_TRUE(inner.extend());
+  inner.unlock();
+  server.lets_pass = [end = sim::now() + 1min](const sim::Host&) { return sim::now() >= end; };
+  EXPECT_EQ(outer.release(), mcl::Release::unavailable);
+  sim::sleep(65s);
+  EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 
 TEST_F(LeaseOptions, NoRestartGuardKeepsAHolderFromItsSecondHome) {

@@ -32,12 +32,14 @@ enum class WasStored {
 
 /// Runs remove_entry() in the background, on the renewal thread of the lock's server, and retries
 /// until the entry is removed or its lease has certainly expired. Removals at one server are
-/// batched.
+/// batched. A holder passes its lease's expiry as `held_until`, because the lease may have been
+/// lengthened beyond the `timeout` of `lock`.
 ///
 /// At most 10,000 removals can be pending. An entry is left to expire if that limit is reached or
 /// no thread can be started.
 void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
-                      WasStored was_stored = WasStored::maybe) noexcept;
+                      WasStored was_stored = WasStored::maybe,
+                      Clock::time_point held_until = {}) noexcept;
 /// Preallocates enough memory to schedule the removal of every key of the largest LockSet, because
 /// locks must be releasable when the process is out of memory. Every acquire calls this first, but
 /// only the first call allocates. Throws std::bad_alloc.

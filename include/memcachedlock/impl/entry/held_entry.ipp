@@ -110,7 +110,7 @@ HeldEntry::HeldEntry(Granted&& granted)
 Release HeldEntry::release() {
   // The write that reclaims the entry after a restart may still be in flight and arrive after this
   // release, so also remove the entry in the background.
-  if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);
+  if (is_reclaiming.load()) schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
 
   // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
   // append a removal operation right away. The exception is an expired lease: the item may belong
@@ -152,7 +152,7 @@ bool HeldEntry::try_release_without_waiting() {
   // So send it without waiting only if a background thread can verify it.
   if (!can_schedule_removal(server)) return false;
   if (!server.send_removal(lock->key, cas, acquisition_id)) return false;
-  schedule_removal(lock, acquisition_id, WasStored::removal_sent);
+  schedule_removal(lock, acquisition_id, WasStored::removal_sent, until.load());
   return true;
 }
 
@@ -199,17 +199,19 @@ bool HeldEntry::can_detect_waiters() const {
 void HeldEntry::remove_now() noexcept {
   const MutexLock guard(mutex);
   if (!is_needed.load()) return;
-  if (is_reclaiming.load()) return schedule_removal(lock, acquisition_id);
+  if (is_reclaiming.load())
+    return schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
   } catch (const std::exception&) {  // no response, or out of memory
-    schedule_removal(lock, acquisition_id);
+    schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
   }
 }
 
 void HeldEntry::remove_async() noexcept {
   if (!is_needed.exchange(false)) return;
-  schedule_removal(lock, acquisition_id, is_reclaiming.load() ? WasStored::maybe : WasStored::yes);
+  schedule_removal(lock, acquisition_id, is_reclaiming.load() ? WasStored::maybe : WasStored::yes,
+                   until.load());
 }
 
 void HeldEntry::note_hold() const {
@@ -240,13 +242,13 @@ void Granted::remove_now() noexcept {
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
   } catch (const std::exception&) {  // no response, or out of memory
-    schedule_removal(lock, acquisition_id);
+    schedule_removal(lock, acquisition_id, WasStored::maybe, end());
   }
   LocalQueue::wake(*lock);
 }
 
 void Granted::remove_async() const noexcept {
-  schedule_removal(lock, acquisition_id, WasStored::yes);
+  schedule_removal(lock, acquisition_id, WasStored::yes, end());
   LocalQueue::wake(*lock);
 }
 

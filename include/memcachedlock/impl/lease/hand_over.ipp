@@ -156,7 +156,8 @@ bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort&
     // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
     if (!held_entry.is_needed.exchange(false)) return false;
     if (!next_waiter->deliver(std::move(handoff)))
-      schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes);
+      schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes,
+                       held_entry.until.load());
     return true;
   }
 

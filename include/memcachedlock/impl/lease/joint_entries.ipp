@@ -218,8 +218,8 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   // a hung holder would keep the key for longer than allowed.
   const auto latest_allowed_expiry = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
-      std::min({lease_.next_lease_length(), lock->options.timeout,
-                std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now())});
+      std::min(lease_.next_lease_length(),
+               std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now()));
   auto second_grant =
       try_lock_at_other_home_server(RoutedLock(lock.spec(), second_home_server),
                                     std::move(holder_label), existing_entry.held_entry.home,

@@ -238,7 +238,8 @@ void LockReclaim::handle_own_entry(Record record, const Snapshot& snapshot,
   }
 
   if (outcome_ == Outcome::lost && !held_entry.record.holds(held_entry.acquisition_id))
-    schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes);
+    schedule_removal(held_entry.lock, held_entry.acquisition_id, WasStored::yes,
+                     held_entry.until.load());
 }
 
 void LockReclaim::complete_reclaim() {
