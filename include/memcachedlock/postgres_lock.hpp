@@ -137,10 +137,11 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     Connections::remove(connection_, key_, in_transaction);
   }
 
-  /// Returns whether the lock is held. A broken connection is not detected until its next
+  /// Returns whether the lock is held. A broken connection may not be detected until its next
   /// statement.
   [[nodiscard]] bool owns_lock() const {
-    return held_ && connection_.is_open() && connection_.backendpid() == session_.announced;
+    return held_ && detail::is_session_open(connection_) &&
+           connection_.backendpid() == session_.announced;
   }
 
  private:

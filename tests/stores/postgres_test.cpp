@@ -3,6 +3,7 @@
 #include "memcachedlock/postgres.hpp"
 
 #include <gtest/gtest.h>
+#include <sys/socket.h>
 
 #include <atomic>
 #include <barrier>
@@ -909,6 +910,19 @@ TEST_F(Postgres, ANestedPostgresLockThatFailsLeavesTheOuterHold) {
   pqxx::nontransaction(connection).exec("RESET search_path");
   EXPECT_TRUE(outer.owns_lock());
   EXPECT_FALSE(mcl::PostgresLock(other, "job").try_lock());
+}
+
+// After a TCP timeout, libpq 13 reports an open connection although the kernel has closed it.
+// shutdown() produces that state with every version of libpq.
+TEST_F(Postgres, APostgresLockIsNotOwnedAfterItsSocketHangsUp) {
+  pqxx::connection connection(database->address());
+  pqxx::connection other(database->address());
+  mcl::PostgresLock lock(connection, "job");
+  lock.lock();
+  EXPECT_TRUE(lock.owns_lock());
+  ASSERT_EQ(shutdown(connection.sock(), SHUT_RDWR), 0);
+  ASSERT_TRUE(mcl::PostgresLock(other, "job").try_lock_for(60s));
+  EXPECT_FALSE(lock.owns_lock());
 }
 
 TEST_F(Postgres, ANestedPostgresLockNoticesTheEndOfTheSession) {

@@ -3,6 +3,8 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <poll.h>
+
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
@@ -26,6 +28,15 @@ pqxx::result exec_params(pqxx::transaction_base& work, const std::string& statem
 #else
   return work.exec_params(statement, args...);
 #endif
+}
+
+/// Returns whether both libpq and the kernel consider the connection open. libpq 13 still reports
+/// an open connection after a statement has failed with a TCP timeout.
+inline bool is_session_open(const pqxx::connection& connection) {
+  if (!connection.is_open()) return false;
+  pollfd descriptor{.fd = connection.sock(), .events = 0, .revents = 0};
+  (void)::poll(&descriptor, 1, /*timeout=*/0);
+  return (descriptor.revents & POLLHUP) == 0;
 }
 
 /// Closes the session, which releases all its advisory locks.
