@@ -57,6 +57,47 @@ class StrainedServer : public testing::Test {
   const mcl::LockOptions hourly{.timeout = 10s, .at_least = 1h};
 };
 
+// Fault: the server stores no record, and then drops only a few. Promise: a fail-closed lock keeps
+// all its retries, although the server has just appeared to be out of memory.
+TEST_F(StrainedServer, GetsAllRetriesOfAFailClosedLockAfterRunningOutOfMemory) {
+  int records_to_drop = 1'000;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "add" && key == "memcachedlock:key" && records_to_drop-- > 0)
+      server.ask("delete memcachedlock:key");
+  };
+  EXPECT_THROW(lock_once(mcl::Lock(client, "key")), mcl::ServerError);
+  records_to_drop = 5;
+  EXPECT_NO_THROW(lock_once(mcl::Lock(client, "key")));
+  server.after_command = nullptr;
+}
+
+// Fault: one renewal is slow, and two others become due meanwhile. Promise: the urgent one is not
+// postponed, because one slow request does not show that it would be too late.
+TEST_F(StrainedServer, GetsAnUrgentRenewalFirstAfterOneSlowRequest) {
+  const auto renewed = [&](const char* key, std::chrono::milliseconds lease) {
+    return mcl::Lock(client, key,
+                     {.timeout = lease, .renew = true, .restart_guard = mcl::RestartGuard::off});
+  };
+  mcl::Lock slow = renewed("slow", 30s);
+  mcl::Lock relaxed = renewed("relaxed", 30s);
+  mcl::Lock urgent = renewed("urgent", 3s);
+  slow.lock();  // Its renewal is due at 10 s.
+  sim::sleep(500ms);
+  relaxed.lock();  // Due at 10.5 s.
+  sim::sleep(8'600ms);
+  urgent.lock();  // Due at 10.1 s, and lost at 11.7 s.
+  sim::sleep(800ms);
+  std::string next_key;
+  server.after_command = [&](std::string_view, std::string_view key) {
+    if (next_key.empty() && (key.ends_with("urgent") || key.ends_with("relaxed"))) next_key = key;
+  };
+  server.pause(800ms);
+  sim::sleep(2s);
+  server.after_command = nullptr;
+  EXPECT_EQ(next_key, "memcachedlock:urgent");
+  EXPECT_TRUE(urgent.owns_lock());
+}
+
 TEST_F(StrainedServer, GetsAMinimumLockTimeAfterAnOutage) {
   mcl::Lock lock(client, "key", {.timeout = 10s, .at_least = 40s});
   lock.lock();
