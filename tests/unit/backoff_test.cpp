@@ -29,7 +29,7 @@ TEST(Backoffs, GrowToTheInterval) {
   Clock::duration longest{0};
   Clock::duration first{0};
   for (int i = 0; i < 40; ++i) {
-    const auto pause = backoff.after(polled(), begin);
+    const auto pause = backoff.after(polled(), begin + i * 1s);
     if (i == 0) first = pause;
     EXPECT_GT(pause, 0ms);
     EXPECT_LE(pause, 40ms);

@@ -526,6 +526,38 @@ TEST_P(Queue, AFullRecordIsNoObstacle) {
   EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 
+// Promise: a waiter outside a full queue polls about as rarely as those inside while the queue does
+// not advance, even if the holder renews its lease. Otherwise it polls at its `interval`.
+TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyUntilItAdvances) {
+  mcl::Lock holder(client(), "key", {.timeout = 6s, .renew = true});
+  holder.lock();
+  const auto append = [&](const std::string& ops) {
+    server.ask("append memcachedlock:key 0 0 " + std::to_string(ops.size()) + "\r\n" + ops);
+  };
+  const auto join = [&](int number) {
+    append(" ?w." + std::to_string(number) + ":x:30000:0:0:1:-:-@elsewhere:1:1");
+  };
+  for (int number = 0; number < 200; ++number) join(number);
+  const sim::Process waiter([&] { lock_once(mcl::Lock(client(), "key")); });
+  sim::sleep(5s);
+  int reads = 0;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command.starts_with("get") && key == "memcachedlock:key") ++reads;
+  };
+  sim::sleep(5s);
+  EXPECT_GE(reads, 10);
+  EXPECT_LE(reads, 20);
+
+  reads = 0;
+  for (int number = 0; number < 10; ++number, sim::sleep(200ms)) {
+    append(" -w." + std::to_string(number));
+    join(200 + number);
+  }
+  EXPECT_GE(reads, 25);
+  server.after_command = nullptr;
+  waiter.kill();
+}
+
 // Promise: another member of a named owner can join the holder although a client waits. Both have
 // the same fencing token.
 TEST_P(Queue, ANamedOwnerIsJoinedPastTheQueue) {

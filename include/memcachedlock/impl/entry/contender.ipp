@@ -134,6 +134,9 @@ Contention contention_of(const Record& record, const AcquireState& state,
           .hold = record.hold,
           .round_trip = round_trip,
           .queue_position = state.position,
+          .head_of_full_queue = record.waiters() >= max_queued_waiters
+                                    ? record.entries[record.holders()].acquisition_id
+                                    : std::string(),
           .is_holder_local = state.is_held_by_local_thread,
           .can_be_notified = is_notifiable};
 }
