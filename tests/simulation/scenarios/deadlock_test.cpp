@@ -190,6 +190,41 @@ TEST_F(Deadlock, IsNotSeenInWaitsOfDifferentTimes) {
   EXPECT_EQ(unlocked, 0);
 }
 
+// Fault: an open circuit breaker moves a release to the background, where its request is delayed.
+TEST_F(Deadlock, IsNotSeenThroughALockThatIsBeingReleased) {
+  const std::string released = key_at(servers[0], "a");
+  const std::string wanted = key_at(servers[1], "b");
+  const auto second_client = new_client();
+  write(second_client, wanted);
+  mcl::ZLock<Conflict> lock(client, released);
+  lock.lock();
+  sim::Time fault_end = sim::never;
+  const sim::Process other([&] {
+    const auto own = new_client();
+    mcl::with_lock(own, wanted, [&] {
+      sim::await([&] { return sim::now() > fault_end; });
+      write(own, released);
+    })();
+  });
+  sim::sleep(50ms);
+  // Behind a local waiter, the wait begins without a request, and so before the release does.
+  std::jthread waiter([&] { write(second_client, wanted); });
+
+  servers[0].lets_pass = [&](const sim::Host&) {
+    if (sim::now() < fault_end) sim::sleep(2s);
+    return true;
+  };
+  write(client, key_at(servers[0], "c"));
+  ASSERT_EQ(std::exchange(unlocked, 0), 1);
+  lock.unlock();
+  fault_end = sim::now() + 20ms;
+  EXPECT_GT(sim::time_of([&] { write(second_client, wanted); }), 500ms);
+  other.join();
+  waiter.join();
+  EXPECT_EQ(unlocked, 0);
+  servers[0].stop();
+}
+
 TEST_F(Deadlock, IsNotSeenThroughALockThatWasPassedOn) {
   mcl::Lock lock(client, "a");
   lock.lock();

@@ -377,15 +377,22 @@ TEST_F(Turns, EndWhenTheCallJoinsTheQueueInMemcached) {
   EXPECT_EQ(sim::waiters(server), 3);
 }
 
-// Each attempt fails slowly, and only for this key, so the circuit breaker stays closed.
+// Each attempt fails only for this key, so the circuit breaker stays closed. It also outlasts the
+// call's turn, so the call has to wait for another one.
 TEST_F(Calls, AcquireOnlyOnceMoreAfterTheirTurn) {
-  constexpr int count = 6;
+  constexpr int count = 4;
+  options.timeout = 100ms;  // A turn is no longer than the lease.
   server.after_command = [&](std::string_view command, std::string_view key) {
     if (command != "add" || !key.ends_with(":key")) return;
     (void)server.ask("delete memcachedlock:key");
-    sim::sleep(10ms);
+    sim::sleep(120ms);
   };
-  for (int call = 0; call < count; ++call) start(300ms);
+  for (int call = 0; call < count; ++call) {
+    options.owner = mcl::OwnerId::named(std::to_string(call));  // This avoids the local queue.
+    start(300ms);
+  }
+  sim::sleep(20s);
+  server.after_command = nullptr;
   threads.clear();
   EXPECT_GT(recorder->count(mcl::EventKind::unavailable), count);
   EXPECT_LE(recorder->count(mcl::EventKind::unavailable), 2 * count);

@@ -241,6 +241,44 @@ TEST_F(SickServer, ThatRefusesConnectionsIsSkippedByItsIpAddressToo) {
   for (int call = 0; call < 100; ++call, sim::sleep(100ms)) EXPECT_LT(sim::time_of(write), 1ms);
 }
 
+TEST_F(SickServer, ThatRefusesProbesIsReportedWithTheKeyOfTheCall) {
+  struct LastError : mcl::Observer {
+    void on_event(const mcl::Event& event) override {
+      if (event.kind == mcl::EventKind::proceeded_unlocked) text = event.detail;
+    }
+    std::string text;
+  };
+  const auto error = std::make_shared<LastError>();
+  const auto write = mcl::with_zlock<Conflict>(
+      mcl::MemcachedClient("locks.test", {.observer = error}), "mine", [] {});
+  server.stop();
+  write();
+  sim::sleep(1s);
+  write();
+  EXPECT_TRUE(error->text.ends_with("(key \"mine\")")) << error->text;
+}
+
+// The release moves to a new connection, on which its CAS id is not valid, so it sends no `cas`.
+TEST_F(SickServer, IsNotTimedByARequestThatSendsNothing) {
+  struct RoundTripCheck : mcl::Observer {
+    void on_event(const mcl::Event& /*event*/) override {}
+    void on_round_trip(std::string_view /*server*/, std::chrono::nanoseconds duration) override {
+      EXPECT_GE(duration, 5ms);
+    }
+  };
+  bool should_disconnect = false;
+  server.lets_pass = [&](const sim::Host&) {
+    sim::sleep(5ms);
+    return !std::exchange(should_disconnect, false);
+  };
+  mcl::Lock lock(
+      mcl::MemcachedClient("locks.test", {.observer = std::make_shared<RoundTripCheck>()}), "key");
+  lock.lock();
+  should_disconnect = true;
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  server.stop();
+}
+
 TEST_F(SickServer, IsTriedByTheFirstCallAfterTheProbesHaveStopped) {
   server.stop();
   ASSERT_FALSE(runs_locked());
@@ -249,18 +287,61 @@ TEST_F(SickServer, IsTriedByTheFirstCallAfterTheProbesHaveStopped) {
   EXPECT_TRUE(runs_locked());
 }
 
-TEST_F(SickServer, ThatStaysSlowIsTriedAgainAfterFiveSeconds) {
-  ASSERT_TRUE(runs_locked());
-  sim::sleep(2s);
-  ASSERT_TRUE(runs_locked());
-  server.lets_pass = [](const sim::Host&) {
-    sim::sleep(9ms);
-    return true;
-  };
-  mcl::Lock rival(mcl::MemcachedClient("locks.test"), "busy");
-  rival.lock();
-  (void)share_of_waits(1s);
-  mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2})();
+TEST_F(SickServer, ThatHangsStaysSkippedDuringAProbeWithALongTimeout) {
+  const mcl::MemcachedClient patient("locks.test",
+                                     {.connect_timeout = 8s, .operation_timeout = 8s});
+  const auto write = mcl::with_zlock<Conflict>(patient, "key", [] {});
+  write();
+  server.pause(60s);
+  write();
+  for (int call = 0; call < 20; ++call, sim::sleep(1s)) EXPECT_LT(sim::time_of(write), 1ms);
+}
+
+/// Every round trip takes 18 ms, and another client holds the key "busy".
+class SlowServer : public SickServer {
+ protected:
+  void SetUp() override {
+    ASSERT_TRUE(runs_locked());
+    sim::sleep(2s);
+    ASSERT_TRUE(runs_locked());
+    server.lets_pass = [](const sim::Host&) {
+      sim::sleep(9ms);
+      return true;
+    };
+    rival.lock();
+    (void)share_of_waits(1s);
+  }
+  void open_breaker() const {
+    mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 4})();
+  }
+
+  mcl::Lock rival{mcl::MemcachedClient("locks.test"), "busy"};
+};
+
+TEST_F(SlowServer, IsSkippedAtOnceByAnEarlierWaiter) {
+  std::jthread waiter(mcl::with_zlock<Conflict>(client, "busy", [] {}));
+  sim::sleep(sim::between(2s, 3s));
+  EXPECT_LT(sim::time_of([&] { open_breaker(), waiter.join(); }), 45ms);
+}
+
+TEST_F(SlowServer, IsNotPolledMoreOftenByAFailClosedLockWithMaxPending) {
+  const int before = recorder->round_trips();
+  EXPECT_FALSE(mcl::Lock(client, "busy", {.max_pending = 2}).try_lock_for(3s));
+  EXPECT_LT(recorder->round_trips() - before, 60);
+  EXPECT_TRUE(runs_locked());
+}
+
+// The last probe times out just after the breaker has closed by itself.
+TEST_F(SlowServer, IsNotSkippedAgainBecauseOfALateProbe) {
+  open_breaker();
+  sim::sleep(4'975ms);
+  server.pause(200ms);
+  sim::sleep(190ms);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SlowServer, IsTriedAgainAfterFiveSeconds) {
+  open_breaker();
   sim::sleep(4s);
   EXPECT_FALSE(runs_locked());
   sim::sleep(1s);
