@@ -118,5 +118,10 @@ TEST_F(Breaker, BacksOffItsProbesOnlyWhileTheServerRefuses) {
   EXPECT_EQ(breaker.next_probe_at() - now, 20ms);
 }
 
+TEST_F(Breaker, DelaysTheFirstProbeAfterAServerError) {
+  breaker.open(State::refusing, memcachedlock::ServerError("full"), now, CallerKind::fail_open);
+  EXPECT_EQ(breaker.next_probe_at() - now, 250ms);
+}
+
 }  // namespace
 }  // namespace circuit_breaker_test

@@ -22,7 +22,8 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Mark an unresponsive server, so that later reads of the metadata do not wait for it again.
+    // Like a quorum caller, this read can do without the server, so later reads need not wait for
+    // it.
     if (server.is_slow_failure(Clock::now() - began)) {
       server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), CallerKind::quorum);
     }

@@ -111,9 +111,13 @@ Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) cons
 /// short stall during the half-open period is noticed.
 Clock::time_point CircuitBreaker::next_probe_at() const noexcept {
   constexpr milliseconds min_interval{20};
-  const milliseconds max_interval =
-      state_.load() == State::refusing ? milliseconds(250) : min_interval;
+  constexpr milliseconds max_interval{250};
   const auto outage = outage_.lock();
+  if (state_.load() != State::refusing) return outage->last_probe_at + min_interval;
+  // A probe only reads, so it succeeds at a server that is full or lacks compare-and-swap. An
+  // immediate probe would close the breaker too early.
+  if (outage->cause && outage->cause->kind == SharedFailure::Kind::misconfigured)
+    return std::max(outage->last_failure_at, outage->last_probe_at) + max_interval;
   const auto backoff = (outage->last_probe_at - outage->began) / 4;
   return outage->last_probe_at + std::clamp<Clock::duration>(backoff, min_interval, max_interval);
 }
