@@ -27,6 +27,10 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   /// rejects. A lock object returns this token if its lock belongs to a thread other than the
   /// caller. BasicLock describes which thread a lock belongs to.
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
+  /// Returns the placeholder token that every holder gets in best-effort mode
+  /// (ClientOptions::best_effort), which cannot issue increasing tokens. It is lower than any real
+  /// token, and fence() throws InvalidOption for it.
+  [[nodiscard]] static constexpr FencingToken unsupported() noexcept { return {0, 2}; }
 
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.
   [[nodiscard]] std::string to_string() const;

@@ -132,7 +132,8 @@ enum class WarningKind {
   long_queue,  ///< The queue for a ZLock without `max_pending` has been long for several seconds.
   /// A server is granting locks again after `unlocked_run`. Because this reports a recovery, it has
   /// no event and PrometheusObserver does not count it.
-  locks_back
+  locks_back,
+  evictions  ///< A fail-closed lock in the default mode uses a server that has evicted items.
 };
 
 /// Returns the name of the enumerator.

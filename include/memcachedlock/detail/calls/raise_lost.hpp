@@ -26,9 +26,11 @@ inline std::string describe_keys(const std::vector<std::string>& keys) {
 [[noreturn]] inline void raise_lost(const std::string& key, const std::string& server,
                                     const FencingToken& token, const Lease& lease) {
   const Key name({}, {}, key);
+  const std::string token_text =
+      token == FencingToken::unsupported() ? "" : " (token " + token.to_string() + ")";
   throw LeaseLost(
-      "the lease on \"" + name.text() + "\" (token " + token.to_string() +
-          ") was lost before the work finished, so another holder may have run concurrently; " +
+      "the lease on \"" + name.text() + "\"" + token_text +
+          " was lost before the work finished, so another holder may have run concurrently; " +
           loss_advice(lease),
       name.text(), server);
 }

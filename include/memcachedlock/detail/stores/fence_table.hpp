@@ -71,6 +71,11 @@ class FenceTable {
              const Lease* lease = nullptr) const {
     if (!token) return;
     if (token == FencingToken::refused()) throw_held_by_other_thread(key);
+    if (token == FencingToken::unsupported()) {
+      throw InvalidOption("cannot fence \"" + Key({}, {}, key).text() +
+                          "\", because best-effort mode has no fencing tokens; lock this key in "
+                          "the default mode, on a dedicated memcached");
+    }
     for (const std::string& row : row_names_for_key(key)) {
       const bool is_stored = lease != nullptr ? store_leased_token_in_key_row(row, token)
                                               : store_unless_stale(row, token);

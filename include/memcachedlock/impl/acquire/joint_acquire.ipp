@@ -63,7 +63,8 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_p
     // the unreachable server.
     Cluster& cluster = *lock_->cluster;
     const bool has_server_list_changed =
-        cluster.check_for_list_change(server(), lock_->key) || !lock_.is_server_list_unchanged();
+        cluster.coordination().check_for_list_change(server(), lock_->key) ||
+        !lock_.is_server_list_unchanged();
     if (!has_server_list_changed && cluster.membership().is_assigned_server(server(), lock_->key))
       throw;
 

@@ -217,6 +217,7 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
   if (auto* const acquired = std::get_if<JointAcquire::Acquired>(&result)) {
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
     report_recovery(routed_lock());
+    warn_if_server_evicts(routed_lock());
     return NextAction::done;
   }
   if (const auto* const contended = std::get_if<Contender::Contended>(&result))

@@ -141,7 +141,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     }
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
-      cluster.check(server, metadata, unused_key);
+      cluster.coordination().check(server, metadata, unused_key);
       detail::check_addresses(cluster.membership_tracker(), server, unused_key);
       detail::check_not_load_balanced(cluster.membership_tracker(), server, unused_key);
     } catch (const ServerError& error) {

@@ -208,7 +208,7 @@ std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Ke
   for (int tries = 0;; ++tries) {
     detail::Server& server = cluster.server_of(key);
     const detail::Snapshot snapshot = server.read(key);
-    cluster.check(server, snapshot.metadata, key);
+    cluster.coordination().check(server, snapshot.metadata, key);
     if (&server != &cluster.server_of(key) && tries < max_list_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
     const auto record = detail::parse_record(snapshot.lock);
@@ -298,7 +298,8 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   std::vector<Key> keys;
   {
     detail::Server& server = cluster.server_at(address);
-    cluster.check(server, read_metadata(server, {}, limit).metadata, Key(prefix, {}, "list"));
+    cluster.coordination().check(server, read_metadata(server, {}, limit).metadata,
+                                 Key(prefix, {}, "list"));
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);

@@ -22,6 +22,7 @@ struct Failure : std::runtime_error {
     connection_rejected,  // A new connection was closed or got an unparsable response.
     bad_response,         // The response is not what memcached should send.
     misconfigured,        // TLS or authentication cannot work as configured.
+    node_failed,          // A proxy cannot reach the node that stores one of the request's keys.
     auth_failed           // The server rejected the credentials.
   };
   Failure(Kind failure_kind, const std::string& what)
@@ -45,6 +46,21 @@ class ServerReplaced final : public ServersDiffer {
  public:
   using ServersDiffer::ServersDiffer;
 };
+
+/// Thrown when a proxy cannot reach the node that stores one of the request's keys. The proxy and
+/// its other nodes are still usable.
+class NodeUnavailable final : public Unavailable {
+ public:
+  NodeUnavailable(const Unavailable& error, std::chrono::nanoseconds time_to_fail)
+      : Unavailable(error), latency(time_to_fail) {}
+  std::chrono::nanoseconds latency;
+};
+
+/// Ends the errors that a shared cache causes in the default mode.
+inline constexpr const char* best_effort_advice =
+    "for a shared cache, use best-effort mode (ClientOptions::best_effort or "
+    "MEMCACHEDLOCK_BEST_EFFORT=on), in which an eviction, restart or resize can give a lock two "
+    "holders";
 
 /// Returns whether `error` is a `Kind` or is derived from it.
 template <class Kind>

@@ -171,7 +171,7 @@ std::string server_removal_advice(const Routing& list, const Server& unresponsiv
   std::vector<ServerAddress> remaining_servers = list.addresses();
   std::erase(remaining_servers, unresponsive_server.address());
   return fmt::format(
-      "; if it is permanently gone, run: memcachedlock servers move --to {} --gone {}",
+      "; if the server is permanently gone, run: memcachedlock servers move --to {} --gone {}",
       list_text(remaining_servers), unresponsive_server.name());
 }
 
@@ -301,8 +301,8 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
                                                const std::string& error, const Key& key) {
   throw Unavailable(
       fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
-                  "servers must be reachable when a list is first used ({}){}",
-                  list.text(), unresponsive_server.name(), error,
+                  "servers must be reachable when a list is first used ({}); {}{}",
+                  list.text(), unresponsive_server.name(), error, best_effort_advice,
                   server_removal_advice(list, unresponsive_server)),
       key.text(), unresponsive_server.name());
 }

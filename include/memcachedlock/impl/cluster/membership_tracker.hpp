@@ -152,10 +152,4 @@ struct Placement {
   }
 };
 
-/// Returns where a key must be locked according to the server's metadata. Throws ServerError if the
-/// metadata has an invalid list.
-[[nodiscard]] Placement placement_of(MembershipTracker& membership_tracker,
-                                     const ServerMetadata& metadata, Server& server,
-                                     const Key& key);
-
 }  // namespace memcachedlock::detail

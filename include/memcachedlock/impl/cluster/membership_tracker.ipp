@@ -182,9 +182,9 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
       server, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
-                  "example in MEMCACHEDLOCK_SERVERS. To switch all clients to \"{0}\", run: "
+                  "example in MEMCACHEDLOCK_SERVERS; {3}. To switch all clients to \"{0}\", run: "
                   "memcachedlock servers move --to {0}",
-                  current.list->text(), server.name(), metadata.list.text),
+                  current.list->text(), server.name(), metadata.list.text, best_effort_advice),
       key);
 }
 
@@ -265,22 +265,6 @@ void ListMismatchCache::clear() {
   std::shared_ptr<const SharedFailure> old_failure;
   const MutexLock lock(atfork_mutex);
   failure_.swap(old_failure);
-}
-
-Placement placement_of(MembershipTracker& membership_tracker, const ServerMetadata& metadata,
-                       Server& server, const Key& key) {
-  Placement placement;
-  const auto add_server_from_list = [&](const StoredServerList& list, Server*& other_server) {
-    Server& home = membership_tracker.routing_of(list, server, key).server_of(key);
-    if (&home == &server || home.name() == list.self) {
-      placement.includes_this_server = true;
-    } else {
-      other_server = &home;
-    }
-  };
-  add_server_from_list(metadata.list, placement.server_in_current_list);
-  if (metadata.next) add_server_from_list(*metadata.next, placement.server_in_next_list);
-  return placement;
 }
 
 }  // namespace memcachedlock::detail

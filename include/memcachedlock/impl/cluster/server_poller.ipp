@@ -47,7 +47,8 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
     const auto began = Clock::now();
     const Snapshot snapshot = read_metadata(server, {}, limit);
     note_successful_probe(server, began);
-    (void)cluster.admit(server, placeholder_key(), snapshot, lease, RestartGuard::off);
+    (void)cluster.coordination().admit(server, placeholder_key(), snapshot, lease,
+                                       RestartGuard::off);
   } catch (const Error& error) {
     const auto kind =
         is_instance_of<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
@@ -114,9 +115,7 @@ class RecoveryProbe final : public Scheduler::Task {
     if (began >= breaker.next_probe_at()) {
       try {
         const CallerScope scope(CallerKind::probe);
-        // Callers that skip the server repeat the probe's error, with their key in place of this
-        // one.
-        (void)read_metadata(server_, placeholder_key().text());
+        server_.ping();
         note_successful_probe(server_, began);
       } catch (const Error&) {
         breaker.note_probe(CircuitBreaker::ProbeResult::failed, began, Clock::now());

@@ -60,6 +60,8 @@ class Connection {
   }
   /// Whether the server has responded since begin().
   [[nodiscard]] bool has_response() const noexcept { return has_response_; }
+  /// Whether send_without_reply() was called since the last response.
+  [[nodiscard]] bool has_unanswered_write() const noexcept { return has_unanswered_write_; }
   /// Whether the CAS id in `cas` may be sent over this connection. That requires proof that the
   /// server has not restarted since the id was read, because a restarted server reuses CAS ids.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
@@ -167,6 +169,7 @@ class Connection {
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
   bool has_response_ = false;
+  bool has_unanswered_write_ = false;
   bool was_server_added_to_handle_ = false;
   std::string peer_address_;
   std::optional<int> descriptor_;

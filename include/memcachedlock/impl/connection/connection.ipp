@@ -133,6 +133,10 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
       "cannot connect; check the network, and that memcached is running at that address";
   const Kind kind_if_connection_closed =
       is_new_connection ? Kind::connection_rejected : Kind::disconnected;
+  if (code == MEMCACHED_SERVER_ERROR && options.best_effort)
+    return {
+        Kind::node_failed,
+        "it responded with SERVER_ERROR; if it is a proxy, check the node that stores this key"};
   // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
   if (system_errno == EINPROGRESS) return {Kind::disconnected, cannot_connect_message};
   if (system_errno != 0)
@@ -350,7 +354,12 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
 /// A restart closes all connections. So if this connection read the CAS id itself, or was already
 /// open when another connection read it, a command on this connection can reach only the memcached
 /// process that issued the id.
+///
+/// A node behind a proxy restarts without closing our connections, so in best-effort mode an id
+/// must also be recent (PROTOCOL.md, "Best-effort mode").
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
+  const auto max_age = options_.operation_timeout + std::chrono::seconds(1);
+  if (options_.best_effort && cas.sent_at < Clock::now() - max_age) return false;
   return cas.connection == connection_number_ || first_response_at_ < cas.sent_at;
 }
 
@@ -370,6 +379,7 @@ CasResult Connection::compare_and_swap(std::string_view key, std::string_view va
 }
 
 void Connection::send_without_reply(const Write& request) {
+  has_unanswered_write_ = true;
   send(2 * request.key.size() + request.log_ops.size(), TlsRelay::Until::sent, [&] {
     const Cork cork(descriptor());
     write(request);
@@ -512,6 +522,7 @@ int Connection::descriptor() {
 
 void Connection::note_response() noexcept {
   has_response_ = true;
+  has_unanswered_write_ = false;
   if (!is_open()) first_response_at_ = Clock::now();
 }
 
@@ -613,13 +624,16 @@ ClockReading Connection::read_clock() {
   const auto version = stats.find("version");
   if (stats.contains("proxy_conn_requests") ||
       (version != stats.end() && version->second.find("mcrouter") != std::string::npos)) {
-    throw Failure(Failure::Kind::bad_response,
-                  "it is a proxy; use the addresses of the memcached servers behind it");
+    throw Failure(
+        Failure::Kind::bad_response,
+        fmt::format("it is a proxy; use the addresses of the memcached servers behind it; {}",
+                    best_effort_advice));
   }
 
   reading.time = numeric_stat("time");
   reading.uptime = numeric_stat("uptime");
   reading.pid = numeric_stat("pid");
+  reading.has_evicted = stats.contains("evictions") && stats.at("evictions") != "0";
   if (stats.contains("cmd_flush"))
     reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
   if (reading.time - reading.uptime <= expiry_in_the_past) {

@@ -27,6 +27,7 @@ struct ClockReading {
   std::int64_t pid = 0;
   /// The number of `flush_all` commands since the server started.
   std::uint64_t flushes = 0;
+  bool has_evicted = false;  ///< The server has evicted items since it started.
   /// The fencing epoch that earlier library versions store on the server, or 0 if it was not read.
   std::uint64_t legacy_fencing_epoch = 0;
   Clock::time_point sent_at{};      ///< before the request was sent
@@ -46,6 +47,9 @@ struct ClockReading {
   [[nodiscard]] std::uint64_t time_based_fencing_epoch() const noexcept;
 };
 
+/// Returns the Unix time by this host's wall clock, in seconds rounded down.
+[[nodiscard]] std::int64_t wall_clock_seconds();
+
 /// How long a record and its holder's lease must last, counted from the write that stores them.
 struct Lifetime {
   std::string_view holder;             ///< the acquisition id whose lease begins; may be empty
@@ -62,6 +66,12 @@ struct Lifetime {
 /// Thread-safe.
 class ServerClock {
  public:
+  /// The clocks of the nodes behind a proxy cannot be read. Best-effort mode therefore writes times
+  /// by this host's wall clock into records, and gives items a TTL.
+  enum class Source { readings, wall_clock };
+  explicit ServerClock(Source source = Source::readings) noexcept : source_(source) {}
+  [[nodiscard]] bool uses_readings() const noexcept { return source_ == Source::readings; }
+
   /// Whether it is time to read the server's clock again. In addition, each new connection needs a
   /// reading before it stores anything, because the server may have restarted.
   [[nodiscard]] bool needs_reading(Clock::time_point now) const {
@@ -102,6 +112,9 @@ class ServerClock {
  private:
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours
 
+  [[nodiscard]] std::chrono::nanoseconds estimated_time() const;
+
+  const Source source_;
   ClockReading last_reading_ MCL_GUARDED_BY(atfork_mutex);
   Clock::time_point last_reading_sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
   Offset previous_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};

@@ -99,9 +99,17 @@ bool ServerClock::add(const ClockReading& reading) {
   return true;
 }
 
+std::int64_t wall_clock_seconds() {
+  return std::chrono::floor<seconds>(std::chrono::system_clock::now().time_since_epoch()).count();
+}
+
+nanoseconds ServerClock::estimated_time() const {
+  if (!uses_readings()) return std::chrono::system_clock::now().time_since_epoch();
+  return Clock::now().time_since_epoch() + server_clock_offset_.load(std::memory_order_relaxed);
+}
+
 std::time_t ServerClock::expiry(milliseconds lease) const {
-  const nanoseconds now = Clock::now().time_since_epoch() +
-                          server_clock_offset_.load(std::memory_order_relaxed) + max_reading_lag;
+  const nanoseconds now = estimated_time() + max_reading_lag;
   const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
   if (time <= max_absolute_expiry) return static_cast<std::time_t>(time);
   // From 2038 on, the expiry must be a TTL, which a suspension of the server can shorten.
@@ -130,7 +138,11 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   } else {
     record.expiry = 0;
   }
-  return item_expiry;
+  if (uses_readings() || record.expiry == 0) return item_expiry;
+
+  // A TTL of 0 would mean no expiry, and memcached cannot express one of more than 30 days.
+  const std::int64_t ttl = std::max<std::int64_t>(record.expiry - wall_clock_seconds(), 1);
+  return ttl <= max_ttl ? static_cast<std::time_t>(ttl) : item_expiry;
 }
 
 std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
@@ -138,6 +150,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 }
 
 bool ServerClock::seems_expired(std::int64_t expiry) const {
+  if (!uses_readings()) return wall_clock_seconds() >= expiry;
   const MutexLock lock(atfork_mutex);
   if (last_reading_sent_at_ == Clock::time_point::min()) return false;
   const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);
@@ -147,8 +160,7 @@ bool ServerClock::seems_expired(std::int64_t expiry) const {
 }
 
 std::int64_t ServerClock::max_current_time() const {
-  const nanoseconds now = Clock::now().time_since_epoch() +
-                          server_clock_offset_.load(std::memory_order_relaxed) + max_reading_lag;
+  const nanoseconds now = estimated_time() + max_reading_lag;
   return std::chrono::ceil<seconds>(now).count();
 }
 

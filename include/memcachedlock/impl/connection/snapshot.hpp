@@ -48,8 +48,9 @@ struct Snapshot {
   std::uint64_t incarnation = 0;        ///< identifies the run of memcached that responded
   bool was_metadata_requested = false;  ///< the request also asked for the server metadata
   bool matches_sent_value = false;      ///< `lock` has the value that this request sent
-  /// The request was retried, because the first attempt got no response.
-  bool was_resent = false;
+  /// The write may have taken effect unseen, or may still do so. Either the request was retried
+  /// after getting no response, or a proxy may have let the read overtake the write.
+  bool is_write_in_doubt = false;
   /// The expiry time, on the server's clock, of the entry that this request appended or extended.
   std::int64_t end = 0;
 };
@@ -69,6 +70,12 @@ struct CacheGeneration {
     const ServerMetadata* const metadata = metadata_in(snapshot);
     return {snapshot.incarnation, metadata != nullptr ? metadata->id : 0};
   }
+  /// False in best-effort mode, which does not detect restarts or flushes.
+  [[nodiscard]] bool is_known() const { return incarnation != 0; }
+  /// Whether `snapshot` suggests a restart or flush, after which holders reclaim their locks.
+  [[nodiscard]] bool may_have_ended_before(const Snapshot& snapshot) const {
+    return of(snapshot).is_known() && !has_same_metadata_id(snapshot);
+  }
   /// Whether `snapshot` has this generation's metadata id, which proves that no restart or flush
   /// has erased the server's items since. The memcached process may differ, because memcached can
   /// keep its items across a restart (-e).
@@ -79,7 +86,7 @@ struct CacheGeneration {
   /// this generation has one, and otherwise checks only that memcached has not restarted.
   [[nodiscard]] bool seems_current_in(const Snapshot& snapshot) const {
     return has_same_metadata_id(snapshot) ||
-           (metadata_id == 0 && incarnation == snapshot.incarnation);
+           (is_known() && metadata_id == 0 && incarnation == snapshot.incarnation);
   }
 };
 

@@ -173,8 +173,8 @@ Contender::Attempt Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
   // A restart that we do not know about yet is detected later, from the response. Skip this check
   // after a failed prefetch, because prepare() could contact the failing server again.
   if (!has_prefetch_failed()) {
-    const Admission admission = spec().cluster->prepare(routed_lock().server(), spec().key,
-                                                        spec().options.timeout, restart_guard_);
+    const Admission admission = spec().cluster->coordination().prepare(
+        routed_lock().server(), spec().key, spec().options.timeout, restart_guard_);
     if (!admission.is_admitted) {
       dequeue_async();
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
@@ -309,6 +309,8 @@ Record Contender::parse_response(Response& response) {
     raise_unreadable_item(spec().key, routed_lock().server(), snapshot.lock->value);
   }
 
+  if (snapshot.lock->cas.id == 0) raise_no_cas(routed_lock().server(), spec().key);
+
   // A record that we have just written ourselves says nothing about other clients.
   if (!snapshot.matches_sent_value) {
     spec().stats.learn(record->hold);
@@ -329,8 +331,13 @@ void Contender::clean_up_after_error(const std::exception& error) {
     return adopt_queue_entry(writer_.take_acquisition_id());
   }
 
-  if (is_in_record_ || writer_.may_have_stored_entry())
+  // A failed node behind a proxy has no circuit breaker, so one removal per call would swamp the
+  // background thread that the other nodes share.
+  if (!is_in_record_ && is_instance_of<NodeUnavailable>(error)) {
+    note_released(writer_.acquisition_id());
+  } else if (is_in_record_ || writer_.may_have_stored_entry()) {
     schedule_removal(routed_lock(), writer_.acquisition_id());
+  }
   forget();
 }
 
@@ -438,7 +445,7 @@ Contender::Attempt Contender::validate_and_complete_grant(const Snapshot& snapsh
         !write_granted_marker(routed_lock().server(), spec().key.text(), admission);
 
   // From here on, `granted` owns the entry and is responsible for removing it.
-  const Placement placement = home_servers_.placement(*admission.metadata);
+  const Placement placement = home_servers_.placement(admission.metadata.get());
   const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(admission);
   Granted granted{.lock = routed_lock(),
                   .acquisition_id = writer_.take_acquisition_id(),
@@ -566,7 +573,7 @@ Response Contender::perform_action(Action action, const Record& record, Cas cas)
           writer_.enqueue(queue_wait_.begin(writer_.acquisition_id(), Clock::now()));
       // If the request was resent, the append may never have arrived, so an unchanged CAS id would
       // not prove that the item is full.
-      cas_id_before_enqueue_ = response.snapshot.was_resent ? 0 : cas.id;
+      cas_id_before_enqueue_ = response.snapshot.is_write_in_doubt ? 0 : cas.id;
       return response;
     }
     case Action::refresh_wait:
@@ -818,8 +825,8 @@ bool Contender::withdraw_if_same_server(const Record& record, const Snapshot& sn
   // while it waits. Otherwise the metadata would be examined only once the lock is granted.
   Server& server = routed_lock().server();
   const bool has_metadata_changed =
-      snapshot.was_metadata_requested &&
-      !spec().cluster->is_metadata_current(server, snapshot.metadata, snapshot.incarnation, {});
+      snapshot.was_metadata_requested && !spec().cluster->coordination().is_metadata_current(
+                                             server, snapshot.metadata, snapshot.incarnation, {});
   if (has_metadata_changed) (void)routed_lock().admit(snapshot, RestartGuard::off);
   if (!home_servers_.is_same_as_first_server(snapshot.metadata)) return false;
 
@@ -836,7 +843,7 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
                                                            const Placement& placement) {
   // The key is already held at another server, and this is the second of its two servers.
   if (const auto& first = home_servers_.first()) {
-    const bool is_same_server = first->metadata().id == admission.metadata->id;
+    const bool is_same_server = first->metadata_id() == admission.metadata->id;
     if (!is_same_server && !home_servers_.is_server_pair_outdated({admission.metadata, {}}))
       return std::move(granted);
     granted.remove_now();
@@ -873,7 +880,9 @@ Contender::Attempt Contender::check_if_other_server_needed(Granted&& granted,
 std::optional<Response> Contender::finish_named_owner_acquire(const Record& record,
                                                               const Snapshot& snapshot) {
   const Entry& our_entry = *record.find(writer_.acquisition_id());
-  if (!our_entry.fence) return propose_fencing_token(snapshot);
+  // A fencing token needs the epoch of a cache generation.
+  if (!our_entry.fence && CacheGeneration::of(snapshot).is_known())
+    return propose_fencing_token(snapshot);
 
   // A reservation keeps the lock for an owner that is not using it. The owner holds the lock again
   // now, so remove its reservations.
@@ -918,7 +927,10 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> contenders)
   bool did_all_requests_succeed = true;
   for_each_chunk(contenders, Server::max_locks_per_request, [&](std::span<Contender* const> chunk) {
     try {
-      prefetch_in_one_request(server, chunk);
+      if (!server.node_failures().is_any_recent()) prefetch_in_one_request(server, chunk);
+    } catch (const NodeUnavailable&) {
+      // The error does not say which keys are affected, so each contender starts over by itself.
+      for (Contender* contender : chunk) contender->dequeue_async();
     } catch (...) {
       did_all_requests_succeed = false;
       for (Contender* contender : chunk)
@@ -934,8 +946,8 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   std::vector<Server::Write> requests;
   for (Contender* contender : contenders) {
     const LockSpec& spec = contender->spec();
-    const Admission admission =
-        spec.cluster->prepare(server, spec.key, spec.options.timeout, contender->restart_guard_);
+    const Admission admission = spec.cluster->coordination().prepare(
+        server, spec.key, spec.options.timeout, contender->restart_guard_);
     if (!admission.is_admitted || contender->is_in_record_) continue;
 
     contender->writer_.set_checked_cache_generation(admission.cache_generation);

@@ -82,7 +82,7 @@ Response EntryWriter::send(const Server::Write& write) {
 Response EntryWriter::send_and_count_if_unacked(const Server::Write& write) {
   ++unacked_writes_;
   Response response = send(write);
-  if (!response.snapshot.was_resent) --unacked_writes_;
+  if (!response.snapshot.is_write_in_doubt) --unacked_writes_;
   return response;
 }
 

@@ -56,7 +56,7 @@ void release_together_locked(std::span<HeldEntry* const> entries,
     HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
     if (entry.is_reclaiming.load() ||
-        !entry.cache_generation.has_same_metadata_id(snapshots_before_removal[i]))
+        entry.cache_generation.may_have_ended_before(snapshots_before_removal[i]))
       continue;
     if (!update_cached_record(entry, snapshots_before_removal[i])) {
       outcomes[i] = Release::lost;
@@ -75,20 +75,25 @@ void release_together_locked(std::span<HeldEntry* const> entries,
     HeldEntry& entry = *entries[entry_index_of_removal[i]];
     entry.mutex.assert_held();
     if (update_cached_record(entry, snapshots_after_removal[i]) ||
-        !entry.cache_generation.has_same_metadata_id(snapshots_after_removal[i]))
+        entry.cache_generation.may_have_ended_before(snapshots_after_removal[i]))
       continue;
     outcomes[entry_index_of_removal[i]] = Release::released;
   }
 }
 
-}  // namespace
-
 /// The fencing token is the pair of the server's fencing epoch and the record's CAS id. CAS ids
 /// start over after a restart, but the fencing epoch is then higher, so tokens stay monotonic
 /// (PROTOCOL.md, "Rules of fencing tokens").
+FencingToken fencing_token_of(const Granted& granted) {
+  if (granted.fencing_epoch == 0) return {};  // Best-effort mode has no epochs.
+  const FencingToken shared_token = granted.named_owner_token();
+  return shared_token ? shared_token : FencingToken{granted.fencing_epoch, granted.cas.id};
+}
+
+}  // namespace
+
 HeldEntry::HeldEntry(Granted&& granted)
-    : fence(granted.named_owner_token() ? granted.named_owner_token()
-                                        : FencingToken{granted.fencing_epoch, granted.cas.id}),
+    : fence(fencing_token_of(granted)),
       lock(std::move(granted.lock)),
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
@@ -103,7 +108,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       cas(granted.cas),
       unacked_writes(granted.unacked_writes),
       confirmed(granted.confirmed),
-      cache_generation{granted.incarnation, home.metadata().id} {
+      cache_generation{granted.incarnation, home.metadata_id()} {
   lock->stats.note_holder_server_list(lock->server_list_hash);
 }
 

@@ -17,11 +17,12 @@ namespace memcachedlock::detail {
 /// A server at which a lock is held, together with that server's metadata.
 class HomeServer {
  public:
-  /// `metadata` is the server metadata (`^server`) as it was when the lock was acquired.
+  /// `metadata` is the server metadata (`^server`) as it was when the lock was acquired. It is null
+  /// in best-effort mode, in which a key has only one server.
   HomeServer(const Server& server, std::shared_ptr<const ServerMetadata> metadata)
       : server_(&server), metadata_(std::move(metadata)) {}
 
-  [[nodiscard]] const ServerMetadata& metadata() const noexcept { return *metadata_; }
+  [[nodiscard]] std::uint64_t metadata_id() const noexcept { return metadata_ ? metadata_->id : 0; }
   /// Whether `server` refers to this server. A server can have different names in the client's
   /// configuration and in the old and new server lists, so all three are compared.
   [[nodiscard]] bool is(const Server& server) const {
@@ -66,7 +67,7 @@ class HomeServers {
   /// For a key that is already held at another server, whether the server list has changed again so
   /// that these two servers are no longer the right pair.
   [[nodiscard]] bool is_server_pair_outdated(const VersionedMetadata& server_metadata) const;
-  [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
+  [[nodiscard]] Placement placement(const ServerMetadata* metadata) const;
   /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
   /// so that tokens from the key's new server are higher than all tokens from its old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& admission) const;

@@ -106,7 +106,7 @@ class EntryRemover {
     const bool log_contains_our_removal = current_record->was_present_at_release.has_value();
     if (log_contains_our_removal && *current_record->was_present_at_release)
       return Release::released;
-    if (snapshot.was_resent || !log_contains_our_removal) may_have_removed_entry_ = true;
+    if (snapshot.is_write_in_doubt || !log_contains_our_removal) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
   }
 

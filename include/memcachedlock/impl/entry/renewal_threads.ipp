@@ -16,7 +16,7 @@ void raise_no_renewal_thread(const RoutedLock& lock, const std::system_error& er
 
 void prepare_renewal(const RoutedLock& lock) {
   try {
-    lock.server().prepare_renewal(lock->key.text());
+    lock.server().prepare_renewal(lock->key);
     Scheduler::for_callbacks().prepare();
   } catch (const std::system_error& error) {
     raise_no_renewal_thread(lock, error);

@@ -42,6 +42,10 @@ bool may_hand_over(const HeldEntry& held_entry, const LocalQueue::Claim& next_wa
   if (has_reached_hand_over_limit(cohort) && held_entry.record.waiters() != 0) return false;
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
   if (waiter_lock.server().name() != held_entry.lock.server().name()) return false;
+  // The waiter continues with the response that the holder gets, whose contents depend on the mode.
+  if (waiter_lock->cluster->options().best_effort !=
+      held_entry.lock->cluster->options().best_effort)
+    return false;
   if (next_waiter.is_queued() || !held_entry.record.holds(held_entry.acquisition_id)) return false;
   if (held_entry.record.entries.size() == 1) return true;
   const Capacity capacity = held_entry.lock->capacity;

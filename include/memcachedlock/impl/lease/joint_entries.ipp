@@ -157,13 +157,14 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     // list change.
     const milliseconds lease_length_to_record =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
-    if (!cluster.allows_renewal(lock.server(), server_metadata, lease_length_to_record, lock->key))
+    if (!cluster.coordination().allows_renewal(lock.server(), server_metadata,
+                                               lease_length_to_record, lock->key))
       return false;
 
     // The lease needs an entry at both the key's current server and the server that it is moving
     // to. Otherwise another client could acquire the key at the server without an entry.
-    const Placement placement = placement_of(cluster.membership_tracker(), *server_metadata->parsed,
-                                             lock.server(), lock->key);
+    const Placement placement = cluster.coordination().placement(
+        lock.server(), server_metadata ? server_metadata->parsed.get() : nullptr, lock->key);
     for (Server* other : {placement.server_in_current_list, placement.server_in_next_list}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {
@@ -193,8 +194,8 @@ void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_
   if (server_without_entry != nullptr)
     return add_entry_at_server(*server_without_entry, renewed_entry);
   const RoutedLock& lock = renewed_entry.held_entry.lock;
-  (void)lock->cluster->admit(lock.server(), lock->key, lock.server().read(lock->key), length,
-                             RestartGuard::off);
+  (void)lock->cluster->coordination().admit(lock.server(), lock->key, lock.server().read(lock->key),
+                                            length, RestartGuard::off);
 }
 
 /// Adds an entry at `second_home_server`, the key's other server during a server list change. The

@@ -141,7 +141,8 @@ const char* KeyLease::loss_advice() const noexcept {
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
            "pause of this process, or increase ZLockOptions::first_lease";
   }
-  return "check for a memcached outage or restart, a pause of this process, or an operator who "
+  return "check for a memcached outage, restart or eviction, a pause of this process, or an "
+         "operator who "
          "broke the lock";
 }
 

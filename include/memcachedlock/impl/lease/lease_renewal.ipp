@@ -78,7 +78,7 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
   }
   append_renew_op(request.log_ops, entry.acquisition_id, expiry_filled_at_send, has_bounded_flag);
   // Store the fencing token in the entry, so that inspect() can show it.
-  if (!entry.fence && entry.owner() == "-")
+  if (held_entry_->fence && !entry.fence && entry.owner() == "-")
     append_fence_op(request.log_ops, entry.acquisition_id, held_entry_->fence);
   return request;
 }
@@ -121,13 +121,13 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   held_entry.mutex.assert_held();
   const bool was_request_a_write = last_written_counter_value_ != 0;
   assert(!was_request_a_write || held_entry.unacked_writes > 0);
-  if (was_request_a_write && !snapshot.was_resent) --held_entry.unacked_writes;
+  if (was_request_a_write && !snapshot.is_write_in_doubt) --held_entry.unacked_writes;
   if (!first_request_sent_at_) first_request_sent_at_ = sent_at;
 
   auto record = parse_record(snapshot.lock);
   if (!record || !record->holds(held_entry.acquisition_id))
-    return held_entry.cache_generation.has_same_metadata_id(snapshot) ? Verdict::lost
-                                                                      : Verdict::erased_by_restart;
+    return held_entry.cache_generation.may_have_ended_before(snapshot) ? Verdict::erased_by_restart
+                                                                       : Verdict::lost;
   if (held_entry.is_reclaiming.load()) return Verdict::erased_by_restart;
 
   held_entry.cache_generation = CacheGeneration::of(snapshot);

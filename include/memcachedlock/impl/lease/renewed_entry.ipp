@@ -185,8 +185,8 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 /// aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();
-  return needs_small_batch ? 1.0 / Server::max_locks_per_request
-                           : Server::request_size_fraction(held_entry.lock->key);
+  return std::max(needs_small_batch ? 1.0 / Server::max_locks_per_request : 0.0,
+                  held_entry.lock.server().batch_share(held_entry.lock->key));
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
@@ -332,8 +332,8 @@ void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point 
           has_competing_write ? min_backoff : std::min(2 * conflict_backoff_, max_backoff);
       next_renewal_at_ = Clock::now() + conflict_backoff_;
     } else {
-      held_entry.lock.server().health().pause_until(Clock::now() +
-                                                    std::min(retry_backoff, lease / 20));
+      held_entry.lock.server().pause_background_work_until(Clock::now() +
+                                                           std::min(retry_backoff, lease / 20));
       next_renewal_at_ = batch_began_at + max_backoff;
     }
   }

@@ -101,7 +101,8 @@ class SingleLease final : public KeyLease {
     return entries_.first().held_entry.acquisition_id;
   }
   [[nodiscard]] FencingToken single_fencing_token() const override {
-    return fencing_token_for_events();
+    const FencingToken token = fencing_token_for_events();
+    return token ? token : FencingToken::unsupported();
   }
   [[nodiscard]] FencingToken fencing_token_for_events() const noexcept override {
     return entries_.first().held_entry.fence;

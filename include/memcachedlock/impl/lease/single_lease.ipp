@@ -276,7 +276,9 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
 // Restart protection for a nested lock (PROTOCOL.md, "Rules of restarts")
 
 bool SingleLease::lacks_restart_guard_required_by(const LockSpec& inner) const noexcept {
-  return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
+  return spec().type == LockType::zlock &&
+         spec().cluster->coordination().effective_guard(inner.options.restart_guard) !=
+             RestartGuard::off &&
          !entries_.first().held_entry.may_reclaim.load();
 }
 
@@ -295,11 +297,11 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
     Server& server = renewed_entry.held_entry.lock.server();
     const Key& key = spec().key;
     if (may_have_missed_restart &&
-        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata().id)
+        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata_id())
       return mark_lost();
 
-    admission =
-        spec().cluster->prepare(server, key, inner.options.timeout, inner.options.restart_guard);
+    admission = spec().cluster->coordination().prepare(server, key, inner.options.timeout,
+                                                       inner.options.restart_guard);
     if (admission.is_admitted && !write_granted_marker(server, key.text(), admission)) mark_lost();
   });
   return was_lost() ? std::nullopt : std::optional(admission);
@@ -438,6 +440,8 @@ void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept
     for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
       try {
         renew_in_one_request(chunk, kind);
+      } catch (const NodeUnavailable&) {
+        // The keys on the other nodes behind the proxy are renewed individually below.
       } catch (const std::exception&) {
         for (RenewalCall& call : chunk) call.error = std::current_exception();
       }

@@ -30,7 +30,7 @@ void check_duration_option(std::string_view name, milliseconds value) {
 }
 
 bool has_named_owner(const LockOptions& options, LockType type) {
-  return effective_options(options, type).owner.is_named();
+  return type != LockType::lock && options.owner.is_named();
 }
 
 [[noreturn]] void reject_majority_with(std::string_view feature, std::string_view reason) {

@@ -32,6 +32,7 @@ std::shared_ptr<const LockKeys> make_single_lock_keys(std::shared_ptr<Cluster> c
                                                       FirstLease first_lease) {
   Key name(cluster->options().prefix, options.scope, key);
   check_options(options, type);
+  cluster->coordination().check_lock_options(options);
   auto keys = std::make_shared<LockKeys>();
   keys->specs = SmallArray<SharedSpec>(1);
   keys->specs[0] = std::make_shared<const LockSpec>(std::move(cluster), std::move(name), options,
@@ -46,6 +47,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                              FirstLease first_lease) {
   if (keys.empty()) throw InvalidKey("a multi-key lock needs at least one key");
   check_options(options, type);
+  cluster->coordination().check_lock_options(options);
 
   // Sort the keys by memcached item name and drop duplicates. All clients then lock keys in the
   // same order, so sets cannot deadlock.

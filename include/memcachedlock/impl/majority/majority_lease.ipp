@@ -73,8 +73,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
           replica_->renew_until(lease_->renewal_policy().limit());
       }
       const Admission admission =
-          spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
-                                  spec_->options.timeout, RestartGuard::strict);
+          spec_->cluster->coordination().prepare(replica_->routed_lock().server(), spec_->key,
+                                                 spec_->options.timeout, RestartGuard::strict);
       if (admission.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const std::exception&) {
       // A request failed or memory ran out, so retry after `replica_check_interval`.

@@ -1,4 +1,4 @@
-// Reads the environment variables for notifications, TLS and authentication.
+// Reads the environment variables for notifications, TLS, authentication and best-effort mode.
 #pragma once
 
 namespace memcachedlock::detail {

@@ -40,6 +40,16 @@ OnOffSetting parse_on_off_setting(const std::string& setting) {
                                                                  : OnOffSetting::unknown;
 }
 
+/// Throws InvalidOption instead of returning OnOffSetting::unknown.
+OnOffSetting checked_on_off_variable(const char* name) {
+  const std::string setting = trimmed_env_variable(name);
+  const OnOffSetting state = parse_on_off_setting(setting);
+  if (state != OnOffSetting::unknown) return state;
+  throw InvalidOption(fmt::format("{} is \"{}\"; it must be on or off{}", name,
+                                  detail::redacted_setting(setting),
+                                  detail::malformed_setting_hint("it", setting)));
+}
+
 }  // namespace
 
 std::optional<TlsOptions> tls_from_environment() {
@@ -47,13 +57,7 @@ std::optional<TlsOptions> tls_from_environment() {
                  trimmed_env_variable("MEMCACHEDLOCK_TLS_CERT"),
                  trimmed_env_variable("MEMCACHEDLOCK_TLS_KEY"),
                  trimmed_env_variable("MEMCACHEDLOCK_TLS_NAME")};
-  const std::string setting = trimmed_env_variable("MEMCACHEDLOCK_TLS");
-  const OnOffSetting state = parse_on_off_setting(setting);
-  if (state == OnOffSetting::unknown) {
-    throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
-                                    detail::redacted_setting(setting),
-                                    detail::malformed_setting_hint("it", setting)));
-  }
+  const OnOffSetting state = checked_on_off_variable("MEMCACHEDLOCK_TLS");
   if (state == OnOffSetting::off && tls == TlsOptions{}) return std::nullopt;
   if (state == OnOffSetting::unset && tls == TlsOptions{}) {
     // A variable that is set but empty probably comes from an unset shell variable. Reject it
@@ -80,6 +84,7 @@ ClientOptions options_from_environment() {
   options.sasl_password = raw_env_variable("MEMCACHEDLOCK_PASSWORD");
   if (!options.sasl_user.empty()) options.protocol = Protocol::binary;
   options.tls = tls_from_environment();
+  options.best_effort = checked_on_off_variable("MEMCACHEDLOCK_BEST_EFFORT") == OnOffSetting::on;
   return options;
 }
 

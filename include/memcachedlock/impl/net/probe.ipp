@@ -72,6 +72,8 @@ constexpr const char* connection_reset_message =
 // binary-only memcached does not wait for more bytes.
 constexpr std::string_view padded_version_request = "version                \r\n";
 
+constexpr std::string_view get_request = "get memcachedlock\r\n";
+
 constexpr std::string_view sasl_mechanisms_request =
     "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
@@ -90,6 +92,10 @@ constexpr std::string_view tls_client_hello =
 
 ServiceProblem transient_problem(std::string text) {
   return {.text = std::move(text), .is_transient = true};
+}
+
+ServiceProblem possible_proxy_problem() {
+  return transient_problem(fmt::format("{}; {}", partial_support_message, best_effort_advice));
 }
 
 constexpr const char* tls_required_message =
@@ -156,8 +162,8 @@ ServiceProblem diagnose_with_other_protocols(const ProbeTarget& target, bool was
     return transient_problem(*needs_auth ? fmt::format("it {}", auth_required_message)
                                          : binary_only_message);
   if (speaks_tls(target)) return {tls_required_message};
-  if (!query(target, "get memcachedlock\r\n").empty())
-    return transient_problem(was_reset ? connection_reset_message : partial_support_message);
+  if (!query(target, get_request).empty())
+    return was_reset ? transient_problem(connection_reset_message) : possible_proxy_problem();
   return transient_problem(
       "it closes every connection without responding, like a tunnel whose server is down; check "
       "memcached and the tunnel's log");
@@ -170,6 +176,9 @@ std::optional<ServiceProblem> diagnose_closed_connection(const ProbeTarget& targ
   if (options.protocol == Protocol::binary)
     return speaks_tls(target) ? std::optional(ServiceProblem{tls_required_message}) : std::nullopt;
 
+  // Some proxies forward only commands with a key, which are all that best-effort mode needs.
+  if (options.best_effort && !query(target, get_request).empty()) return std::nullopt;
+
   const ServiceProblem problem = diagnose_with_other_protocols(target, was_reset);
   // If memcached has recovered in the meantime, the diagnosis above is wrong, so check again.
   const bool has_recovered = !query(target, padded_version_request).empty();
@@ -181,11 +190,13 @@ std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
                                                       const std::string& version) {
   const auto statistics = query_unless_reset(target, "stats\r\n");
   if (!statistics) return transient_problem(connection_reset_message);
-  if (statistics->empty()) return transient_problem(partial_support_message);
+  if (statistics->empty()) return possible_proxy_problem();
 
   const bool is_proxy = version.find("mcrouter") != std::string::npos ||
                         statistics->find("STAT proxy_conn_requests ") != std::string::npos;
-  return is_proxy ? std::optional(ServiceProblem{unsuitable_proxy_message}) : std::nullopt;
+  return is_proxy ? std::optional(ServiceProblem{
+                        fmt::format("{}; {}", unsuitable_proxy_message, best_effort_advice)})
+                  : std::nullopt;
 }
 
 }  // namespace
@@ -207,7 +218,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     }
     if (response.empty())
       return diagnose_closed_connection(target, options, /*was_reset=*/!version_response);
-    return response.starts_with('V') ? detect_proxy_from_stats(target, response) : std::nullopt;
+    const bool must_not_be_proxy = !options.best_effort && response.starts_with('V');
+    return must_not_be_proxy ? detect_proxy_from_stats(target, response) : std::nullopt;
   } catch (const Failure& failure) {
     // The probe's own failure serves as the diagnosis, unless it is a timeout. A timeout reveals
     // nothing, so the caller then throws its original error.

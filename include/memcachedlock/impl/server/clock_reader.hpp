@@ -2,6 +2,7 @@
 // are measured (PROTOCOL.md, "Expiry").
 #pragma once
 
+#include <atomic>
 #include <string>
 
 #include "../connection/connection.hpp"
@@ -17,9 +18,13 @@ namespace memcachedlock::detail {
 class ClockReader {
  public:
   /// Keeps references to its arguments.
-  ClockReader(const std::string& prefix, RestartTracker& tracker,
+  ClockReader(const ClientOptions& options, RestartTracker& tracker,
               SeenIncarnations& incarnations) noexcept
-      : prefix_(prefix), restart_tracker_(tracker), incarnations_(incarnations) {}
+      : prefix_(options.prefix),
+        restart_tracker_(tracker),
+        incarnations_(incarnations),
+        clock_(options.best_effort ? ServerClock::Source::wall_clock
+                                   : ServerClock::Source::readings) {}
 
   /// Returns the estimate of the server's clock, without contacting the server.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
@@ -35,11 +40,18 @@ class ClockReader {
   /// Snapshot must record this so that restarts are detected.
   void read_if_new_connection(Connection& connection);
 
+  /// Returns true exactly once, after a reading has shown that the server has evicted items.
+  [[nodiscard]] bool take_eviction_notice() noexcept {
+    return has_evicted_.load() && !was_eviction_reported_.exchange(true);
+  }
+
  private:
   const std::string& prefix_;
   RestartTracker& restart_tracker_;
   SeenIncarnations& incarnations_;
   ServerClock clock_;
+  std::atomic<bool> has_evicted_{false};
+  std::atomic<bool> was_eviction_reported_{false};
 };
 
 }  // namespace memcachedlock::detail

@@ -5,6 +5,7 @@
 namespace memcachedlock::detail {
 
 const ServerClock& ClockReader::refreshed_clock(Connection& connection) {
+  if (!clock_.uses_readings()) return clock_;
   if (!connection.has_read_clock() || clock_.needs_reading(Clock::now())) read(connection);
   return clock_;
 }
@@ -14,6 +15,7 @@ ClockReading ClockReader::read(Connection& connection) {
   const ClockReading reading = connection.read_clock();
   if (is_new_connection) incarnations_.note({connection.peer(), reading.incarnation()});
   restart_tracker_.note_reading(reading);
+  if (reading.has_evicted) has_evicted_.store(true);
 
   const bool is_flush_check_due = clock_.add(reading);
   if (is_flush_check_due) detect_flush(connection, reading, prefix_, restart_tracker_);
@@ -21,7 +23,7 @@ ClockReading ClockReader::read(Connection& connection) {
 }
 
 void ClockReader::read_if_new_connection(Connection& connection) {
-  if (!connection.has_read_clock()) read(connection);
+  if (!connection.has_read_clock() && clock_.uses_readings()) read(connection);
 }
 
 }  // namespace memcachedlock::detail

@@ -32,8 +32,10 @@ constexpr std::size_t max_replicas = 3;
 
 /// Returns `requested_options` after resetting the options that do not apply to this lock to their
 /// defaults.
-inline LockOptions effective_options(const LockOptions& requested_options, LockType type) {
+inline LockOptions effective_options(const LockOptions& requested_options, LockType type,
+                                     const Cluster& cluster) {
   LockOptions options = requested_options;
+  options.restart_guard = cluster.coordination().effective_guard(options.restart_guard);
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
   if (!options.renew) options.max_hold = {};
   return options;
@@ -49,7 +51,7 @@ struct LockSpec {
            LockType the_type, FirstLease requested_first_lease = {}, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
-        options(effective_options(the_options, the_type)),
+        options(effective_options(the_options, the_type, *cluster)),
         type(the_type),
         first_lease{
             std::min(requested_first_lease.length, options.timeout),
@@ -203,7 +205,8 @@ class RoutedLock {
     return 31 * server_->name_hash() + spec_->key_hash;
   }
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
-    return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
+    return spec_->cluster->coordination().admit(*server_, spec_->key, snapshot,
+                                                spec_->options.timeout, guard);
   }
   /// Returns whether the server's circuit breaker is open for this kind of lock.
   [[nodiscard]] bool is_breaker_open() const { return server_->breaker().skips(spec_->caller()); }
@@ -234,8 +237,9 @@ class RoutedLock {
       try {
     // A majority lock warns on behalf of its replicas, except for conditions that only a replica
     // can detect.
-    const bool is_detected_only_by_replica =
-        kind == WarningKind::early_end || kind == WarningKind::long_lease;
+    const bool is_detected_only_by_replica = kind == WarningKind::early_end ||
+                                             kind == WarningKind::long_lease ||
+                                             kind == WarningKind::evictions;
     if (spec_->is_replica && !is_detected_only_by_replica) return;
 
     const ClientOptions& options = spec_->cluster->options();

@@ -82,7 +82,8 @@ void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
   // not if the error affects only this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_breaker_open();
-  if (is_outage) ++lock.server().health().unlocked_call_count;
+  if (is_outage && !is_instance_of<NodeUnavailable>(error))
+    ++lock.server().health().unlocked_call_count;
   lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
 }
@@ -96,6 +97,14 @@ void report_recovery(const RoutedLock& lock) noexcept {
     lock.warn(WarningKind::locks_back, "locking at {} has recovered; calls that ran unlocked: {}",
               server.name(), unlocked_run_count);
   }
+}
+
+void warn_if_server_evicts(const RoutedLock& lock) noexcept {
+  if (lock->is_fail_open() || !lock.server().clock_reader().take_eviction_notice()) return;
+  lock.warn(WarningKind::evictions,
+            "{} has evicted items, so it may evict the lock \"{}\" and admit a second holder; use "
+            "a dedicated memcached with -M, or accept that risk with best-effort mode",
+            lock.server().name(), lock->key.text());
 }
 
 StandbyScope::StandbyScope() noexcept { is_in_standby_scope = true; }
