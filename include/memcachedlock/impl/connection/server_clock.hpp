@@ -47,8 +47,8 @@ struct ClockReading {
   [[nodiscard]] std::uint64_t time_based_fencing_epoch() const noexcept;
 };
 
-/// Returns the Unix time by this host's wall clock, in seconds rounded down.
-[[nodiscard]] std::int64_t wall_clock_seconds();
+/// Returns the Unix time in seconds that every host has reached, judging by this host's wall clock.
+[[nodiscard]] std::int64_t min_wall_clock_seconds();
 
 /// How long a record and its holder's lease must last, counted from the write that stores them.
 struct Lifetime {

@@ -99,8 +99,11 @@ bool ServerClock::add(const ClockReading& reading) {
   return true;
 }
 
-std::int64_t wall_clock_seconds() {
-  return std::chrono::floor<seconds>(std::chrono::system_clock::now().time_since_epoch()).count();
+/// The margin in END cannot absorb clock skew, because memcached's own lag may use all of it.
+std::int64_t min_wall_clock_seconds() {
+  constexpr seconds tolerated_skew{2};
+  const auto now = std::chrono::system_clock::now() - tolerated_skew;
+  return std::chrono::floor<seconds>(now.time_since_epoch()).count();
 }
 
 nanoseconds ServerClock::estimated_time() const {
@@ -141,7 +144,7 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   if (uses_readings() || record.expiry == 0) return item_expiry;
 
   // A TTL of 0 would mean no expiry, and memcached cannot express one of more than 30 days.
-  const std::int64_t ttl = std::max<std::int64_t>(record.expiry - wall_clock_seconds(), 1);
+  const std::int64_t ttl = std::max<std::int64_t>(record.expiry - min_wall_clock_seconds(), 1);
   return ttl <= max_ttl ? static_cast<std::time_t>(ttl) : item_expiry;
 }
 
@@ -150,7 +153,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 }
 
 bool ServerClock::seems_expired(std::int64_t expiry) const {
-  if (!uses_readings()) return wall_clock_seconds() >= expiry;
+  if (!uses_readings()) return min_wall_clock_seconds() >= expiry;
   const MutexLock lock(atfork_mutex);
   if (last_reading_sent_at_ == Clock::time_point::min()) return false;
   const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);

@@ -30,7 +30,8 @@ enum class RemoveBy {
 ///
 /// Sometimes the entry is gone, but the response does not show whether our own request removed it.
 /// The outcome is then `released`, unless the server was restarted or flushed since
-/// `cache_generation` was recorded, in which case it is `lost`.
+/// `cache_generation` was recorded, in which case it is `lost`. In best-effort mode, it is
+/// `released` if this call has read a record that still contained the entry.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});

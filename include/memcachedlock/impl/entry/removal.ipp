@@ -48,6 +48,11 @@ class EntryRemover {
         if (is_only_entry() && !is_cas_id_unusable) continue;
       }
 
+      // Other clients may compact or delete the record right after our append. Without server
+      // metadata, only an earlier read distinguishes that from a lost lock.
+      if (is_best_effort() && !has_seen_entry_ && record_.holds(acquisition_id_)) {
+        if (const auto outcome = read_record()) return *outcome;
+      }
       if (const auto outcome = remove_by_append()) return *outcome;
       // The append had no effect because the item is full, so rewrite the record instead.
       if (const auto outcome = rewrite_without_entry()) return *outcome;
@@ -56,6 +61,7 @@ class EntryRemover {
   }
 
  private:
+  [[nodiscard]] bool is_best_effort() const { return server_.options().best_effort; }
   [[nodiscard]] bool is_only_entry() const {
     return record_.entries.size() == 1 && record_.includes(acquisition_id_);
   }
@@ -67,6 +73,10 @@ class EntryRemover {
     if (result == CasResult::unknown) may_have_removed_entry_ = true;
 
     // The item may belong to another application by now, so read it before appending anything.
+    return read_record();
+  }
+
+  std::optional<Release> read_record() {
     const Snapshot snapshot =
         may_have_removed_entry_ ? server_.read(key_) : server_.read_lock(key_);
     auto current_record = parse_record(snapshot.lock);
@@ -74,6 +84,7 @@ class EntryRemover {
       return outcome_for_missing_entry(snapshot);
     record_ = *std::move(current_record);
     cas_ = snapshot.lock->cas;
+    has_seen_entry_ = true;
     return std::nullopt;
   }
 
@@ -140,9 +151,9 @@ class EntryRemover {
   /// has most likely removed the entry. An item that memcached has evicted looks the same, and is
   /// then also reported as released.
   [[nodiscard]] Release outcome_for_missing_entry(const Snapshot& snapshot) const {
-    return may_have_removed_entry_ && cache_generation_.seems_current_in(snapshot)
-               ? Release::released
-               : Release::lost;
+    const bool was_entry_kept =
+        is_best_effort() ? has_seen_entry_ : cache_generation_.seems_current_in(snapshot);
+    return may_have_removed_entry_ && was_entry_kept ? Release::released : Release::lost;
   }
 
   Server& server_;
@@ -153,6 +164,7 @@ class EntryRemover {
   const CacheGeneration& cache_generation_;
   // Whether one of our requests had an unknown result, and so may have removed the entry.
   bool may_have_removed_entry_ = false;
+  bool has_seen_entry_ = false;  // A read has shown that the entry lasted until this removal.
 };
 
 }  // namespace

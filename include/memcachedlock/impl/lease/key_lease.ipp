@@ -142,8 +142,7 @@ const char* KeyLease::loss_advice() const noexcept {
            "pause of this process, or increase ZLockOptions::first_lease";
   }
   return "check for a memcached outage, restart or eviction, a pause of this process, or an "
-         "operator who "
-         "broke the lock";
+         "operator who broke the lock";
 }
 
 bool KeyLease::has_lapsed_or_yielded() const {
