@@ -16,6 +16,7 @@ struct Attempt {
   std::vector<std::size_t> keys;
   memcachedlock::LockOptions options;
   bool calls_lock_shared = false;  ///< The mode is not in the options of the lock object.
+  bool is_best_effort = false;
   bool is_soft = false;
   bool may_be_refused = false;  ///< Its process had `max_pending` other calls for a key.
   const sim::Host* host = &sim::this_host();

@@ -22,8 +22,7 @@ sim::Clock draw_clock(const Plan& plan, sim::Role role) {
   constexpr int most_ppm = 499;  // so that two clocks differ by just under 0.1 %
   if (plan.clocks_use_margin) clock.ppm = role == sim::Role::server ? most_ppm : -most_ppm;
   if (!plan.clocks_differ) return clock;
-  clock.wall = sim::between(1ms, 24h);
-  clock.wall *= sim::one_of({-1, 1});
+  clock.wall = plan.draw_clock_skew();
   if (!plan.clocks_use_margin) clock.ppm = sim::one_of({-most_ppm, 0, most_ppm});
   return clock;
 }

@@ -83,9 +83,16 @@ void LeaseChecker::expect_kept(const Attempt& hold, Time until) const {
 }
 
 void LeaseChecker::admit(Attempt& hold, std::size_t key) {
+  for (const auto& [name, token] : hold.tokens) {
+    if (hold.is_best_effort != (token == memcachedlock::FencingToken::unsupported()))
+      sim::fail("the token of {} does not match the mode of {}", name, hold.host->name);
+  }
   first_holds_.try_emplace({hold.host->number, key}, now());
   for (const Attempt* const earlier : holds_[key]) {
-    if (hold.has_owner_of(*earlier) && hold.tokens == earlier->tokens) {
+    const bool may_be_same_hold = hold.is_best_effort
+                                      ? hold.host == earlier->host && earlier->ended >= hold.asked
+                                      : hold.tokens == earlier->tokens;
+    if (hold.has_owner_of(*earlier) && may_be_same_hold) {
       hold.entered = std::min(hold.entered, earlier->entered);
     }
   }
@@ -123,6 +130,7 @@ bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);
   if (loss > hold.acquired || plan_.weather == Weather::restarts) return false;
+  if (hold.is_best_effort || earlier.is_best_effort) return true;
   const Time guard = guard_of(hold, key, loss);
   const Time lease =
       earlier.options.owner.is_named() ? plan_.lease_of(key) : earlier.options.timeout;
@@ -155,6 +163,7 @@ Time LeaseChecker::guard_of(const Attempt& hold, std::size_t key, Time loss) con
 /// Whether `hold` was granted after a loss of memory, so that `earlier` can find out about it.
 bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                   std::size_t key) const {
+  if (hold.is_best_effort) return false;
   return hold.options.restart_guard != RestartGuard::off && !earlier.options.owner.is_named() &&
          plan_.restart_window >= restart_pause && !hold.options.majority &&
          fleet_.next_memory_loss(earlier.acquired, key) < hold.entered && plan_.move == Move::none;
@@ -162,6 +171,7 @@ bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
 
 void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
                                 std::size_t key) const {
+  if (hold.is_best_effort || earlier.is_best_effort) return;
   const bool has_order = hold.options.slots == 1 && earlier.options.slots == 1 &&
                          !(hold.is_shared() && earlier.is_shared());
   // See "Limits" in src/PROTOCOL.md for the members of an owner in a move.

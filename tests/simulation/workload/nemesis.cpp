@@ -29,8 +29,7 @@ void strike_process(World& world, Blow blow, const sim::Process& process, Time l
     process.kill();
   } else if (blow == Blow::set_wall_clock) {
     sim::note("the wall clock of {} is set", process.host().name);
-    process.host().clock.wall = between(1ms, 24h);
-    process.host().clock.wall *= sim::one_of({-1, 1});
+    process.host().clock.wall = world.plan.draw_clock_skew();
   } else {
     process.pause(length);
   }

@@ -139,7 +139,9 @@ void draw_harmless_faults(Plan& plan) {
 
 void draw_server_faults(Plan& plan, double probability) {
   if (uses("partitions", probability)) plan.blows.push_back(Blow::partition);
-  if (uses("pauses of servers", probability)) plan.blows.push_back(Blow::pause_server);
+  // A suspended server starts a TTL from its outdated clock, so the item expires early.
+  if (!plan.has_best_effort() && uses("pauses of servers", probability))
+    plan.blows.push_back(Blow::pause_server);
   if (uses("restarts", probability)) plan.blows.push_back(Blow::restart_server);
   if (uses("flushes", probability / 2)) plan.blows.push_back(Blow::flush_server);
 }
@@ -185,14 +187,16 @@ void draw_restarts(Plan& plan) {
 
 }  // namespace
 
-Plan Plan::draw(std::optional<Weather> weather) {
+Plan Plan::draw(std::optional<Weather> weather, BestEffort best_effort) {
   Plan plan;
+  plan.best_effort = best_effort;
   draw_work(plan);
-  plan.weather = weather                        ? *weather
-                 : chance(0.1)                  ? Weather::restarts
-                 : uses("calm weather", 0.15)   ? Weather::calm
-                 : uses("one bad server", 0.07) ? Weather::one_bad_server
-                                                : Weather::rough;
+  if (plan.has_best_effort()) std::ranges::replace(plan.keys, Usage::majority, Usage::exclusive);
+  plan.weather = weather                                  ? *weather
+                 : !plan.has_best_effort() && chance(0.1) ? Weather::restarts
+                 : uses("calm weather", 0.15)             ? Weather::calm
+                 : uses("one bad server", 0.07)           ? Weather::one_bad_server
+                                                          : Weather::rough;
   plan.has_names = uses("host names", 0.15);
   draw_harmless_faults(plan);
   if (plan.weather == Weather::one_bad_server) draw_server_faults(plan, 0.7);
@@ -202,14 +206,14 @@ Plan Plan::draw(std::optional<Weather> weather) {
   const bool needs_three = plan.has(Usage::majority) || plan.weather == Weather::one_bad_server;
   plan.servers = needs_three ? 3 : one_of({1U, 1U, 1U, 2U, 3U});
   const bool may_move = plan.weather == Weather::calm || plan.weather == Weather::rough;
-  if (may_move && uses("a move", 0.25)) {
+  if (may_move && !plan.has_best_effort() && uses("a move", 0.25)) {
     const bool may_lose_one = plan.servers > 1 && plan.weather == Weather::rough;
     plan.move = may_lose_one && uses("a server that is gone", 0.3) ? Move::drop_dead_server
                 : plan.servers > 1 && chance(0.6)                  ? Move::replace_server
                                                                    : Move::add_server;
   }
-  plan.lists_differ =
-      plan.move == Move::none && !plan.loses_memory() && uses("lists that differ", 0.1);
+  plan.lists_differ = best_effort != BestEffort::all && plan.move == Move::none &&
+                      !plan.loses_memory() && uses("lists that differ", 0.1);
   plan.has_first_use = plan.weather != Weather::one_bad_server && !plan.lists_differ &&
                        plan.move == Move::none && uses("a first use", 0.5);
   draw_batches(plan);
@@ -246,6 +250,12 @@ std::chrono::milliseconds Plan::longest_request() const {
 }
 
 Time Plan::clock_slack() const { return clocks_differ ? 10s : 0s; }
+
+/// Best-effort mode needs clocks that agree within 2 s, including their drift during the run.
+Time Plan::draw_clock_skew() const {
+  const Time skew = has_best_effort() ? 900ms - between(1ms, 900ms) : between(1ms, 24h);
+  return skew * one_of({-1, 1});
+}
 
 Time Plan::draw_long_delay() const {
   const Time lease = chance(0.5) ? Time(0) : longest_lease;

@@ -51,11 +51,15 @@ constexpr bool delays_answers(Blow blow) {
 
 enum class Move { none, add_server, replace_server, drop_dead_server };
 
+/// Which client processes use best-effort mode.
+enum class BestEffort { none, some, all };
+
 struct Plan {
   /// Draws a plan, with any weather unless one is given, and writes it into the trace.
-  static Plan draw(std::optional<Weather> weather);
+  static Plan draw(std::optional<Weather> weather, BestEffort best_effort);
 
   // The system
+  BestEffort best_effort = BestEffort::none;
   std::size_t servers = 1;  ///< In the first server list.
   bool has_names = false;
   bool has_first_use = false;  ///< No client has used the servers before.
@@ -102,6 +106,7 @@ struct Plan {
   sim::Time length{};        ///< When they end.
 
   [[nodiscard]] bool has(Usage usage) const;
+  [[nodiscard]] bool has_best_effort() const { return best_effort != BestEffort::none; }
   [[nodiscard]] bool loses_memory() const;
   [[nodiscard]] bool may_miss_answers() const;
   /// Returns the longest lease with which a key is locked.
@@ -110,6 +115,8 @@ struct Plan {
   [[nodiscard]] std::chrono::milliseconds longest_request() const;
   /// Returns how much later the times may be that a new client writes, if its wall clock is ahead.
   [[nodiscard]] sim::Time clock_slack() const;
+  /// Returns how far a wall clock is ahead of the true time, which may be negative.
+  [[nodiscard]] sim::Time draw_clock_skew() const;
   /// Returns a length just above a grace, or above a lease and the margin of its END.
   [[nodiscard]] sim::Time draw_long_delay() const;
 };

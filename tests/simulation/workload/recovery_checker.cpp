@@ -13,7 +13,7 @@ using sim::Time;
 /// Each server's guard begins when it is first used, and an acquire uses them one after the other.
 Time time_under_guard(const Plan& plan, const Attempt& waiter) {
   const RestartGuard guard = waiter.options.restart_guard;
-  if (guard == RestartGuard::off) return 0s;
+  if (waiter.is_best_effort || guard == RestartGuard::off) return 0s;
   if (guard != RestartGuard::strict && !plan.loses_memory() && plan.move == Move::none) return 0s;
   const Time each = guard == RestartGuard::pause
                         ? std::min(plan.restart_window, restart_pause)

@@ -28,7 +28,7 @@ bool is_surely_held(const World& world, const Attempt& hold) {
 bool is_surely_lost(const World& world, const Attempt& hold, const Lease& lease) {
   if (!lease.owns_lock()) return true;
   if (hold.options.owner.is_named() || world.plan.move != Move::none) return false;
-  if (hold.options.restart_guard == memcachedlock::RestartGuard::off)
+  if (hold.is_best_effort || hold.options.restart_guard == memcachedlock::RestartGuard::off)
     return has_lost_memory(world, hold, hold.acquired);
   return hold.displaced != sim::never;
 }
@@ -40,6 +40,13 @@ bool may_be_mistaken(const World& world, const Attempt& hold) {
 
 /// If the entry is missing and the server ends again, the release can't rule out another holder.
 bool must_assume_loss(const World& world, const Attempt& hold, Time release_began) {
+  // In best-effort mode, a deletion whose connection breaks looks the same as a restart.
+  const Plan& plan = world.plan;
+  const bool may_break_connections = plan.faults.reset > 0 || plan.has_aimed_faults ||
+                                     plan.has_slow_starts || !plan.slow_command.empty();
+  if (hold.is_best_effort && may_break_connections && release_began < world.faults_ended)
+    return true;
+
   const bool was_missing = std::ranges::any_of(hold.keys, [&](std::size_t key) {
     return world.fleet.next_memory_loss(hold.entered, key) < release_began;
   });

@@ -13,8 +13,10 @@ class Store {
  public:
   [[nodiscard]] std::uint64_t version() const { return version_; }
 
-  /// Commits a transaction that began at `version`. A writer without a lock has no token.
+  /// Commits a transaction that began at `version`. A writer without a lock has no token, and
+  /// a best-effort writer does not fence.
   void commit(std::uint64_t version, memcachedlock::FencingToken token) {
+    if (token == memcachedlock::FencingToken::unsupported()) token = {};
     if (token && token < highest_) throw LateWriter();
     if (version != version_) throw Conflict();
     if (token) highest_ = token;

@@ -143,11 +143,11 @@ class ManyClients {
   std::size_t held_ = 0;
 };
 
-void run(std::optional<Weather> weather) {
-  World world{Plan::draw(weather)};
+void run(std::optional<Weather> weather, BestEffort best_effort = BestEffort::none) {
+  World world{Plan::draw(weather, best_effort)};
   const Plan& plan = world.plan;
   find_calm_keys(world);
-  if (!plan.has_first_use) put_into_service(world);
+  if (!plan.has_first_use && best_effort != BestEffort::all) put_into_service(world);
   sim::faults = plan.faults;
 
   std::vector<std::function<bool()>> programs(plan.processes,
@@ -178,6 +178,8 @@ void run(std::optional<Weather> weather) {
 
 TEST(Workload, KeepsAllPromises) { run(std::nullopt); }
 TEST(RestartWorkload, FreesAndLosesNoLock) { run(Weather::restarts); }
+TEST(BestEffortWorkload, Alone) { run(std::nullopt, BestEffort::all); }
+TEST(BestEffortWorkload, MixedWithDefaultClients) { run(std::nullopt, BestEffort::some); }
 
 }  // namespace
 }  // namespace workload
