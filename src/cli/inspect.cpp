@@ -33,11 +33,13 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   if (common.json) {
     print(fmt::format("{}\n", format_json(lock ? to_json(*lock) : nlohmann::json(nullptr))));
   } else if (lock) {
-    print(format_details(*lock, common.color));
+    print(format_details(*lock, client.options().best_effort, common.color));
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
   if (lock) return status::success;
+  // Best-effort mode has no restart guard to report.
+  if (client.options().best_effort) return status::negative_result;
   const ServerAddress& key_server = client.server_of(key, common.scope);
   const std::string note = format_restart_guard(diagnose(client, key_server, /*rounds=*/1));
   if (!note.empty()) warn(fmt::format("{}: {}", key_server.to_string(), note));
@@ -108,12 +110,13 @@ int list(const CommonOptions& common, const ListOptions& options) {
 namespace {
 
 /// Shows the holder and prompts the user to confirm breaking the lock.
-bool ask_to_confirm_break(const CommonOptions& common, const LockStatus& lock) {
+bool ask_to_confirm_break(const CommonOptions& common, const MemcachedClient& client,
+                          const LockStatus& lock) {
   if (isatty(STDIN_FILENO) == 0) {
     throw UsageError(
         "break requires confirmation, but standard input is not a terminal; use --yes");
   }
-  prompt(format_details(lock, common.color) +
+  prompt(format_details(lock, client.options().best_effort, common.color) +
          "If the holder is still running, it will not notice until its next renewal.\nBreak the "
          "lock? [y/N] ");
   if (read_confirmation()) return true;
@@ -129,7 +132,7 @@ bool ask_to_confirm_break(const CommonOptions& common, const LockStatus& lock) {
 int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation) {
   const MemcachedClient client = common.connect();
   const auto lock = inspect(client, key, common.scope);
-  if (lock && !skips_confirmation && !ask_to_confirm_break(common, *lock))
+  if (lock && !skips_confirmation && !ask_to_confirm_break(common, client, *lock))
     return status::negative_result;
   const Broken outcome = lock ? memcachedlock::break_lock(client, *lock) : Broken::changed;
   const bool was_freed = outcome == Broken::freed;

@@ -129,7 +129,8 @@ class ProgressReporter {
 }  // namespace
 
 int show_servers(const CommonOptions& common) {
-  const auto states = memcachedlock::show_servers(common.connect());
+  const MemcachedClient client = common.connect();
+  const auto states = memcachedlock::show_servers(client);
   int exit_status = status::success;
   for (const ServerState& state : states) {
     if (!state.problem().empty()) {
@@ -150,13 +151,17 @@ int show_servers(const CommonOptions& common) {
                     state.next.empty() ? state.list : state.list + " > " + state.next});
   }
   print(format_table(rows, common.color));
-  print(summarize_servers(states) + '\n');
+  print(client.options().best_effort
+            ? "best-effort clients neither store nor follow a server list, so this table describes "
+              "only clients in the default mode\n"
+            : summarize_servers(states) + '\n');
   return exit_status;
 }
 
 int move_servers(const CommonOptions& common, const MoveServersOptions& options) {
   const MemcachedClient client = common.connect();
-  if (!options.skips_confirmation) {
+  // In best-effort mode, the library rejects the change, so there is nothing to confirm.
+  if (!options.skips_confirmation && !client.options().best_effort) {
     if (isatty(STDIN_FILENO) == 0) {
       throw UsageError(
           "servers move requires confirmation, but standard input is not a terminal; use --yes");

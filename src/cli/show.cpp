@@ -160,7 +160,7 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
   return text;
 }
 
-std::string format_details(const LockStatus& lock, bool use_color) {
+std::string format_details(const LockStatus& lock, bool is_best_effort, bool use_color) {
   std::string text;
   const auto add_line = [&](std::string_view name, const std::string& value) {
     text += colorize(fmt::format("{:<11}", name), Color::bold, use_color) + value + '\n';
@@ -187,7 +187,9 @@ std::string format_details(const LockStatus& lock, bool use_color) {
     add_line("lease",
              fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
   }
-  add_line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
+  const char* const missing_token_text =
+      is_best_effort ? "none in best-effort mode" : "not recorded in memcached yet";
+  add_line("token", lock.token ? lock.token.to_string() : missing_token_text);
   if (lock.usual_hold.count() != 0) add_line("usual hold", format_duration(lock.usual_hold));
   if (lock.waiters.empty()) add_line("waiters", "none in the queue");
   for (std::size_t pos = 0; pos < lock.waiters.size(); ++pos) {

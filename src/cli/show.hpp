@@ -43,7 +43,7 @@ std::string format_mode(const LockStatus& lock);
 /// heading.
 std::string format_table(const std::vector<std::vector<std::string>>& rows, bool use_color);
 
-std::string format_details(const LockStatus& lock, bool use_color);
+std::string format_details(const LockStatus& lock, bool is_best_effort, bool use_color);
 std::vector<std::string> lock_table_header();
 std::vector<std::string> lock_table_row(const LockStatus& lock);
 /// If a server list change moves the lock to another server, appends that server to the last row,

@@ -9,7 +9,7 @@ _memcachedlock_where() {
     word=${words[at]}
     case $word in
       --) return ;;
-      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=* | --tls | --tls-*=*)
+      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=* | --best-effort | --tls | --tls-*=*)
         where+=("${word//[\"\'\\]/}")
         ;;
       --servers | --scope | --prefix | --sasl-user | --password-file | --tls-*)
@@ -50,7 +50,7 @@ _memcachedlock() {
   word=${words[cword]}
   before=${words[cword - 1]}
   local common='--servers --scope --prefix --sasl-user --password-file --request-timeout --json
-    --tls --tls-ca --tls-cert --tls-key --tls-name --colour --help'
+    --best-effort --tls --tls-ca --tls-cert --tls-key --tls-name --colour --help'
   local command=''
   COMPREPLY=()
   for ((at = 1; at < COMP_CWORD; ++at)); do

@@ -7,7 +7,7 @@ function __memcachedlock_keys
     set -l where
     for at in (seq 2 (count $words))
         switch $words[$at]
-            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*' --tls '--tls-*=*'
+            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*' --best-effort --tls '--tls-*=*'
                 set -a where $words[$at]
             case --servers --scope --prefix --sasl-user --password-file '--tls-*'
                 set -q words[(math $at + 1)]; and set -a where $words[$at]=$words[(math $at + 1)]
@@ -49,6 +49,7 @@ complete -c memcachedlock -l scope -x -d 'Use this scope (key namespace)'
 complete -c memcachedlock -l prefix -x -d 'Set the prefix of item names in memcached'
 complete -c memcachedlock -l sasl-user -x -d 'Authenticate as this SASL user'
 complete -c memcachedlock -l password-file -r -F -d 'Read the password from this file'
+complete -c memcachedlock -l best-effort -d 'Lock on a shared cache or through a proxy'
 complete -c memcachedlock -l tls -d 'Connect with TLS'
 complete -c memcachedlock -l tls-ca -r -F -d 'Verify servers against these CA certificates'
 complete -c memcachedlock -l tls-cert -r -F -d 'Present this client certificate'

@@ -30,7 +30,7 @@ std::string own_holder_id() {
 void export_lock_to_environment(const std::string& tokens, const std::string& holder_id,
                                 bool is_majority) {
   const auto first_token_end = tokens.find(' ');
-  if (is_majority) {
+  if (is_majority || tokens.empty()) {
     unsetenv("MEMCACHEDLOCK_TOKEN");
   } else {
     setenv("MEMCACHEDLOCK_TOKEN", tokens.substr(0, first_token_end).c_str(), 1);

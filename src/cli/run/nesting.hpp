@@ -19,7 +19,8 @@ std::string own_holder_id();
 /// Sets the environment variables for the command. `tokens` contains the fencing tokens, separated
 /// by spaces. `holder_id` is the own_holder_id() of the process that holds the lock, and is
 /// appended to MEMCACHEDLOCK_HOLDERS, which lists the identifiers of the enclosing runs.
-/// MEMCACHEDLOCK_TOKEN is not set for a majority lock, whose tokens are meaningful only as a set.
+/// MEMCACHEDLOCK_TOKEN is not set for a majority lock, whose tokens are meaningful only as a set,
+/// or if `tokens` is empty.
 void export_lock_to_environment(const std::string& tokens, const std::string& holder_id,
                                 bool is_majority);
 

@@ -23,7 +23,7 @@ struct RunLock {
   /// Returns a description of the lock for use in messages.
   [[nodiscard]] std::string name(KeySelection selection = KeySelection::any_key) const;
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
-  /// majority lock has one for each of its servers.
+  /// majority lock has one for each of its servers, and best-effort mode has none.
   [[nodiscard]] std::string tokens() const;
   /// Cancels --at-least, so that release() frees the keys immediately.
   void waive_at_least();

@@ -12,6 +12,7 @@
 #include "../net/notification_socket.hpp"
 #include "../net/socket.hpp"
 #include "../platform/process.hpp"
+#include "../server/metadata_store.hpp"
 #include "../waiting/waker.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -86,6 +87,89 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   return pending_grant.is_granted();
 }
 
+void read_statistics_and_metadata(const MemcachedClient& client, detail::Server& server,
+                                  const Key& unused_key, Diagnosis& result) {
+  const auto stats = server.statistics("");
+  const auto settings = settings_of(server);
+  const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
+  result.version = text_stat(stats, "version");
+  result.uptime = seconds_stat(stats, "uptime");
+  result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
+  result.tells_settings = !settings.empty();
+  result.compare_and_swap = text_stat(settings, "cas_enabled") != "no";
+  result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
+  result.login = text_stat(settings, "auth_enabled_sasl") == "yes" ||
+                 text_stat(settings, "auth_enabled_ascii") == "yes";
+  result.evictions = numeric_stat(stats, "evictions");
+  result.flushes = numeric_stat(stats, "cmd_flush");
+  result.out_of_memory = numeric_stat(stats, "store_no_memory");
+  result.memory = numeric_stat(stats, "limit_maxbytes");
+  result.memory_used = numeric_stat(stats, "bytes");
+  result.items = numeric_stat(stats, "curr_items");
+  result.connections = numeric_stat(stats, "curr_connections");
+  result.most_connections =
+      std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
+
+  const auto metadata = server.read(unused_key).metadata;
+  result.used = metadata.has_value();
+  if (metadata && metadata->parsed) {
+    result.list = metadata->parsed->lists();
+    result.longest_lease = metadata->parsed->max_lease;
+    if (const seconds metadata_created_at{metadata->parsed->created_at};
+        metadata_created_at > seconds(0))
+      result.guard_age = std::max(seconds_stat(stats, "time") - metadata_created_at, seconds(0));
+    // The fencing epoch (the high-order part of each fencing token) starts out as the time, in
+    // nanoseconds, at which the server was first used for locks.
+    const auto first_used_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
+    const auto wall_clock_now = std::chrono::system_clock::now().time_since_epoch();
+    result.epoch_age =
+        std::max(std::chrono::floor<milliseconds>(wall_clock_now - first_used_at), milliseconds(0));
+  }
+  try {
+    detail::Cluster& cluster = detail::Cluster::of(client);
+    cluster.coordination().check(server, metadata, unused_key);
+    detail::check_addresses(cluster.membership_tracker(), server, unused_key);
+    detail::check_not_load_balanced(cluster.membership_tracker(), server, unused_key);
+  } catch (const ServerError& error) {
+    result.differs = error.what();
+  }
+}
+
+/// Throws ServerError unless the server has compare-and-swap and executes pipelined commands in
+/// order. A single write and read are rarely swapped, but a proxy that spreads a long series of
+/// appends over several connections almost always shuffles them.
+void check_writes(detail::Server& server) {
+  using Command = detail::Connection::Command;
+  constexpr int attempts = 5;
+  constexpr int append_count = 100;
+  constexpr std::time_t ttl_seconds = 10;
+  const std::string& prefix = server.options().prefix;
+  for (int attempt = 0; attempt < attempts; ++attempt) {
+    const Key key =
+        *Key::from_item(prefix, fmt::format("{}^doctor{}", prefix, detail::random_bits()));
+    std::string expected = "order";
+    std::vector<detail::Connection::Write> writes{
+        {.key = key.item(), .command = Command::add, .value = expected, .expiry = ttl_seconds}};
+    (void)server.write_and_read_items(writes, {});
+
+    writes.clear();
+    for (int number = 0; number < append_count; ++number) {
+      writes.push_back(
+          {.key = key.item(), .command = Command::append, .log_ops = fmt::format(" {}", number)});
+      expected += writes.back().log_ops;
+    }
+    const auto item = server.write_and_read_items(writes, {}).front().lock;
+    if (!item) continue;  // The item may have been evicted.
+    if (item->cas.id == 0) detail::raise_no_cas(server, key);
+    if (item->value == expected) continue;
+    throw ServerError(
+        fmt::format("{} reorders or drops commands, so free locks can stay blocked until a lease "
+                    "expires; if it is twemproxy, set server_connections to 1",
+                    server.name()),
+        {}, server.name());
+  }
+}
+
 }  // namespace
 
 Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, int rounds) {
@@ -98,55 +182,19 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
   detail::Server& server = detail::Cluster::of(client).server_at(address);
   try {
     const std::string& prefix = client.options().prefix;
-    const auto stats = server.statistics("");
-    const auto settings = settings_of(server);
-    const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
-    result.version = text_stat(stats, "version");
-    result.uptime = seconds_stat(stats, "uptime");
-    result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
-    result.tells_settings = !settings.empty();
-    result.compare_and_swap = text_stat(settings, "cas_enabled") != "no";
-    result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
-    result.login = text_stat(settings, "auth_enabled_sasl") == "yes" ||
-                   text_stat(settings, "auth_enabled_ascii") == "yes";
-    result.evictions = numeric_stat(stats, "evictions");
-    result.flushes = numeric_stat(stats, "cmd_flush");
-    result.out_of_memory = numeric_stat(stats, "store_no_memory");
-    result.memory = numeric_stat(stats, "limit_maxbytes");
-    result.memory_used = numeric_stat(stats, "bytes");
-    result.items = numeric_stat(stats, "curr_items");
-    result.connections = numeric_stat(stats, "curr_connections");
-    result.most_connections =
-        std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
     // Choose an item name that no lock uses. Item names have the form PREFIX + SCOPE^KEY, or PREFIX
     // + KEY without a scope. No lock can be named PREFIX + "^doctor", because its scope would be
     // empty, and a key that itself contains '^' is hashed.
     const Key unused_key = *Key::from_item(prefix, prefix + "^doctor");
+    if (client.options().best_effort) {
+      result.tells_settings = false;
+      check_writes(server);
+      result.compare_and_swap = true;
+    } else {
+      read_statistics_and_metadata(client, server, unused_key, result);
+    }
     measure_round_trips(server, unused_key, rounds, result);
-    const auto metadata = server.read(unused_key).metadata;
-    result.used = metadata.has_value();
-    if (metadata && metadata->parsed) {
-      result.list = metadata->parsed->lists();
-      result.longest_lease = metadata->parsed->max_lease;
-      if (const seconds metadata_created_at{metadata->parsed->created_at};
-          metadata_created_at > seconds(0))
-        result.guard_age = std::max(seconds_stat(stats, "time") - metadata_created_at, seconds(0));
-      // The fencing epoch (the high-order part of each fencing token) starts out as the time, in
-      // nanoseconds, at which the server was first used for locks.
-      const auto first_used_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
-      const auto wall_clock_now = std::chrono::system_clock::now().time_since_epoch();
-      result.epoch_age = std::max(std::chrono::floor<milliseconds>(wall_clock_now - first_used_at),
-                                  milliseconds(0));
-    }
-    try {
-      detail::Cluster& cluster = detail::Cluster::of(client);
-      cluster.coordination().check(server, metadata, unused_key);
-      detail::check_addresses(cluster.membership_tracker(), server, unused_key);
-      detail::check_not_load_balanced(cluster.membership_tracker(), server, unused_key);
-    } catch (const ServerError& error) {
-      result.differs = error.what();
-    }
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
     if (const auto tls = detail::tls_options_for(address, client.options())) {
       const auto certificate_expiry =

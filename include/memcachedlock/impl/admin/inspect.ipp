@@ -8,6 +8,7 @@
 #include <span>
 #include <utility>
 
+#include "../base/failure.hpp"
 #include "../base/key_name.hpp"
 #include "../base/owner_and_note.hpp"
 #include "../base/parallel.hpp"
@@ -296,16 +297,22 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   detail::Cluster& cluster = detail::Cluster::of(client);
   const std::string& prefix = client.options().prefix;
   std::vector<Key> keys;
-  {
+  bool is_routed_by_list = false;
+  try {
     detail::Server& server = cluster.server_at(address);
-    cluster.coordination().check(server, read_metadata(server, {}, limit).metadata,
-                                 Key(prefix, {}, "list"));
+    const auto metadata = read_metadata(server, {}, limit).metadata;
+    cluster.coordination().check(server, metadata, Key(prefix, {}, "list"));
+    is_routed_by_list = metadata && !client.options().best_effort;
+  } catch (const detail::NodeUnavailable&) {
+    // The address is a proxy's, which list_items() reports.
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);
-    // Skip keys that this client's server list assigns to another server. Clients with a different
-    // server list left those records here.
-    if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
+    // Skip keys that the agreed server list assigns to another server, because clients with a
+    // different list left those records here. Without such a list, a proxy may have placed the keys
+    // by its own hash.
+    if (key && (!is_routed_by_list || cluster.server_of(*key).address() == address))
+      keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
   detail::for_each_chunk(

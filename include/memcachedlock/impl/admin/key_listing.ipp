@@ -35,6 +35,30 @@ using std::chrono::milliseconds;
       {}, server);
 }
 
+/// Throws ServerError if the server is a proxy. This needs `stats`, because memcached's built-in
+/// proxy would respond to a dump request with its own, empty cache.
+void reject_proxy(const ServerAddress& server, const ClientOptions& options,
+                  Clock::time_point listing_deadline) {
+  RawSocket socket(server, tls_options_for(server, options), options.connect_timeout);
+  const auto deadline = std::min(Clock::now() + options.operation_timeout, listing_deadline);
+  socket.send("stats\r\n", deadline);
+  std::string response;
+  const auto contains = [&](std::string_view text) {
+    return response.find(text) != std::string::npos;
+  };
+  constexpr std::size_t max_response_size = 65'536;
+  while (!contains("END\r\n") && !contains("ERROR") && response.size() < max_response_size) {
+    if (!socket.receive(response, deadline)) break;
+  }
+  // twemproxy closes the connection without responding.
+  if (!response.empty() && !contains("STAT proxy_conn_requests ") && !contains("mcrouter")) return;
+  throw ServerError(
+      fmt::format("{} seems to be a proxy, which cannot list keys; use the nodes' own addresses "
+                  "for listing. You can still inspect individual keys through the proxy",
+                  server.to_string()),
+      {}, server.to_string());
+}
+
 /// Receives more of the response, and returns false if the connection was closed. Sends `version`
 /// whenever the server pauses, because old servers do not terminate the listing, and the response
 /// to `version` then marks its end.
@@ -133,6 +157,9 @@ std::vector<std::string> list_items(const ServerAddress& server, const ClientOpt
   const auto listing_deadline = Clock::now() + time_limit;
   std::vector<std::string> items;
   try {
+    // A server that requires SASL also closes the connection on a text command.
+    if (options.best_effort && options.protocol == Protocol::text)
+      reject_proxy(server, options, listing_deadline);
     items = list_items_with_retries(server, options, prefix, listing_deadline);
   } catch (const Failure& failure) {
     throw_listing_unavailable(failure, server.to_string(),

@@ -138,6 +138,11 @@ class MoveCoordinator {
 }  // namespace
 
 Moved move_servers(const MemcachedClient& client, std::string_view to, const MoveOptions& options) {
+  if (client.options().best_effort) {
+    throw InvalidOption(
+        "best-effort mode does not support a coordinated server list change, because its clients "
+        "do not follow one; change the list in the configuration of the clients or the proxy");
+  }
   return MoveCoordinator(detail::Cluster::of(client).membership_tracker(), to, options).run();
 }
 
