@@ -16,7 +16,7 @@ sleeping_stages="debian13 release benchmarks torture oldest arm64 i386 tsan asan
 computing_stages="newest models lint"
 
 # Left out of `quick` and `more`, because they need a heavy package or much time. Other stages run them.
-heavy="FaultAtEveryByte|AreARedis|AreAProxy|Locales|PrometheusScrapes|ContentionCounts|AddressTranslation|Exit.EndsWellAtAny"
+heavy="FaultAtEveryByte|AreARedis|Locales|PrometheusScrapes|ContentionCounts|AddressTranslation|Exit.EndsWellAtAny"
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
 # threads but the library's.
@@ -100,7 +100,7 @@ stage_coverage() {
 packages_of() {
   case $1 in
     quick) echo $quick_packages ${CI:+$optional_packages} ;;
-    more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish ;;
+    more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish nutcracker ;;
     models) echo spin ;;
     newest) echo memcached ;;
     debian13) echo mmdebstrap git ;;

@@ -1,5 +1,6 @@
 // calls with_lock|with_zlock|soft|log COUNT: makes so many calls for run.sh to measure, and prints
-// how many packets they have sent.
+// how many packets they have sent. `calls first` prints a line while it holds its first lock.
+// MEMCACHEDLOCK_BEST_EFFORT selects the mode.
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
@@ -50,11 +51,20 @@ extern "C" [[gnu::noinline]] void measured(const std::function<void()>& call, in
 }
 
 int main(int argc, char** argv) {
-  if (argc != 3) return 2;
+  if (argc < 2) return 2;
   const LocalServer server;
   constexpr std::chrono::seconds patience{30};
   const mcl::MemcachedClient client(server.address(),
-                                    {.connect_timeout = patience, .operation_timeout = patience});
+                                    {.connect_timeout = patience,
+                                     .operation_timeout = patience,
+                                     .best_effort = mcl::options_from_environment().best_effort});
+  if (argv[1] == std::string("first")) {
+    mcl::with_lock(
+        client, [] { return "first"; }, [] { std::cout << "held\n"
+                                                       << std::flush; })();
+    return 0;
+  }
+  if (argc != 3) return 2;
   const auto key = [] { return "pages/42"; };
   const std::string log = log_of_sixteen();
   const std::map<std::string, std::function<void()>> calls{

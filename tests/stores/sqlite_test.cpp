@@ -552,4 +552,16 @@ TEST_F(Sqlite, NoFormOfTheFenceRefusesAnUnlockedCall) {
   EXPECT_EQ(database.value(), 4);
 }
 
+TEST_F(Sqlite, FenceThrowsInBestEffortMode) {
+  const auto best_effort = patient_client(server.address(), {.best_effort = true});
+  mcl::Lock lock(best_effort, "counter");
+  mcl::LockSet set(best_effort, {"from", "to"});
+  lock.lock();
+  set.lock();
+  Database database(file());
+  EXPECT_THROW(mcl::fence(database.get(), "counter", lock.fencing_token()), mcl::InvalidOption);
+  EXPECT_THROW(mcl::fence(database.get(), lock.lease()), mcl::InvalidOption);
+  EXPECT_THROW(mcl::fence(database.get(), set.keys(), set.lease()), mcl::InvalidOption);
+}
+
 }  // namespace

@@ -164,7 +164,8 @@ void check_writes(detail::Server& server) {
     if (item->value == expected) continue;
     throw ServerError(
         fmt::format("{} reorders or drops commands, so free locks can stay blocked until a lease "
-                    "expires; if it is twemproxy, set server_connections to 1",
+                    "expires; if it is twemproxy, set server_connections to 1, and route each key "
+                    "to a single node",
                     server.name()),
         {}, server.name());
   }
