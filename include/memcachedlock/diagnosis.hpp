@@ -89,7 +89,11 @@ struct Diagnosis {
 /// Checks whether one of the client's servers is suitable for locks, and measures its latency.
 ///
 /// Problems with the server are reported in Diagnosis::problem() instead of being thrown. The check
-/// does not modify the server. Thread-safe.
+/// does not modify the server in the default mode. Thread-safe.
+///
+/// In best-effort mode, the check reads no statistics. It writes five small items that expire after
+/// 10 s, and reports a problem if compare-and-swap is disabled or commands are reordered. Only the
+/// round-trip times, `compare_and_swap`, `notified` and the certificate fields are set.
 /// @param rounds The number of round trips to time, from 1 to 1,000,000 (default: 100). The
 ///   measurement stops after 2 s.
 /// @throws InvalidServers if `server` is not in the client's server list.
@@ -110,7 +114,7 @@ struct Traffic {
   std::chrono::seconds uptime{0};  ///< The server's uptime at this reading.
 };
 
-/// Reads the traffic counters of a server. Thread-safe.
+/// Reads the traffic counters of a server, which must not be a proxy. Thread-safe.
 /// @throws InvalidServers if `server` is not in the client's server list.
 /// @throws Unavailable if the server does not respond.
 /// @throws ServerError if the response is not a valid memcached response.

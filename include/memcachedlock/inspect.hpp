@@ -82,7 +82,8 @@ struct LockStatus {
 /// Returns the holders and waiters of a lock, or std::nullopt if the lock is free.
 ///
 /// After a memcached restart, the restart guard can block even a free lock (see
-/// Diagnosis::guard_age). Thread-safe.
+/// Diagnosis::guard_age). If the holders lock through a proxy, `client` must use the proxy too.
+/// Thread-safe.
 /// @param key The key, or a LockStatus::key from list_locks().
 /// @param scope The lock's LockOptions::scope.
 /// @throws InvalidKey if `key` is empty.
@@ -96,7 +97,8 @@ struct LockStatus {
 /// Returns all locks on one server that have the client's ClientOptions::prefix, sorted by key.
 ///
 /// This requires memcached 1.4.31 or later, without authentication. Before memcached 1.6.10, a lock
-/// that changes during the call may be missing from the result. Thread-safe.
+/// that changes during the call may be missing from the result. `server` must be a node's own
+/// address rather than a proxy's. Thread-safe.
 /// @param limit The timeout for listing the names of all items on the server (default: 1 minute).
 /// @throws InvalidServers if `server` is not in the client's server list.
 /// @throws Unavailable if the server does not respond, or if the listing takes longer than `limit`.

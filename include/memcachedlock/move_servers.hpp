@@ -104,7 +104,7 @@ enum class Moved {
 /// it. Until the last step, you can roll it back by passing the old list as `to`. See
 /// `guide/server-list.md`.
 /// @throws InvalidServers if `to` is malformed.
-/// @throws InvalidOption if MoveOptions::wait is negative.
+/// @throws InvalidOption if MoveOptions::wait is negative, or in best-effort mode.
 /// @throws ServerError if a server is unsuitable for the change, or another change is in progress.
 ///   Nothing has been modified in that case.
 /// @throws Unavailable if a server does not respond.
