@@ -161,6 +161,12 @@ struct Event {
   Release release = Release::released;  ///< Result of a `released` event.
   /// Wait ID, which links a `contended` event to the event that ends the wait. Otherwise 0.
   std::uint64_t wait = 0;
+
+  /// The `detail` of the events for which is_standby() is true.
+  static constexpr std::string_view standby_detail = "standby";
+  /// Returns whether this is the `contended` or `acquired` event of a LockedWorker, for which a
+  /// long wait is normal.
+  [[nodiscard]] bool is_standby() const noexcept { return detail == standby_detail; }
 };
 
 /// The interface for receiving a client's events. Install it with ClientOptions::observer.

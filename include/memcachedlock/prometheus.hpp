@@ -11,6 +11,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cmath>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -75,7 +76,8 @@ namespace memcachedlock {
 ///
 /// `outcome` is `acquired`, `unlocked` (the call continued without the lock), or a GiveUp value.
 /// The two `since` metrics are Unix timestamps, so the age of the oldest wait is
-/// `time() - (memcachedlock_waiting_since_seconds > 0)`, which grows while a holder hangs.
+/// `time() - (memcachedlock_waiting_since_seconds > 0)`, which grows while a holder hangs. The
+/// three wait metrics omit a LockedWorker on standby.
 ///
 /// Because `increase()` misses the event that creates a series, all of a server's series are
 /// initialized to 0 on its first command, and all of a lock's series on its first event.
@@ -140,16 +142,16 @@ class PrometheusObserver : public Observer {
       return;
     }
     Series& series = series_of(event);
-    if (event.ends_contention) series.waiting.end(event.wait);
+    if (event.ends_contention) series.waiting.end(event.wait, seconds(event));
     switch (event.kind) {
       case EventKind::acquired:
         acquisitions(series.labels, "acquired").Increment();
-        series.wait.Observe(seconds(event));
+        if (!event.is_standby()) series.wait.Observe(seconds(event));
         series.held.begin(event.token);
         break;
       case EventKind::contended:
         series.contended.Increment();
-        series.waiting.begin(event.wait);
+        if (!event.is_standby()) series.waiting.begin(event.wait);
         break;
       case EventKind::given_up:
         acquisitions(series.labels, to_string(event.give_up)).Increment();
@@ -159,15 +161,15 @@ class PrometheusObserver : public Observer {
         break;
       case EventKind::released:
         series.hold.Observe(seconds(event));
-        series.held.end(event.token);
+        series.held.end(event.token, seconds(event));
         break;
       case EventKind::lost:
         series.lost.Increment();
-        series.held.end(event.token);
+        series.held.end(event.token, seconds(event));
         break;
       case EventKind::reserved:
         series.reserved.Increment();
-        series.held.end(event.token);
+        series.held.end(event.token, 0);
         break;
       case EventKind::extended:
         series.extended.Increment();
@@ -225,17 +227,23 @@ class PrometheusObserver : public Observer {
     Lasting(prometheus::Gauge& count, prometheus::Gauge& oldest) : count_(count), oldest_(oldest) {}
     void begin(const Id& id) {
       count_.Increment();
-      using Seconds = std::chrono::duration<double>;
       const std::lock_guard lock(mutex_);
-      all_.emplace_back(id, Seconds(std::chrono::system_clock::now().time_since_epoch()).count());
+      all_.emplace_back(id, unix_time());
       oldest_.Set(all_.front().second);
     }
-    void end(const Id& id) {
-      count_.Decrement();
+    /// Holds without a fencing token all have the same id, so `duration` tells them apart. Ignores
+    /// an id that never began.
+    void end(const Id& id, double duration) {
+      const double began = unix_time() - duration;
+      const auto mismatch = [&](const auto& one) {
+        return std::pair(one.first != id, std::abs(one.second - began));
+      };
       const std::lock_guard lock(mutex_);
-      const auto it =
-          std::find_if(all_.begin(), all_.end(), [&](const auto& one) { return one.first == id; });
-      if (it != all_.end()) all_.erase(it);
+      const auto it = std::ranges::min_element(all_, {}, mismatch);
+      if (it == all_.end() || it->first != id) return;
+
+      count_.Decrement();
+      all_.erase(it);
       oldest_.Set(all_.empty() ? 0 : all_.front().second);
     }
 
@@ -302,6 +310,10 @@ class PrometheusObserver : public Observer {
   }
   static Buckets round_trip_buckets() {
     return {0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1};
+  }
+  static double unix_time() {
+    return std::chrono::duration<double>(std::chrono::system_clock::now().time_since_epoch())
+        .count();
   }
   static double seconds(const Event& event) {
     return std::chrono::duration<double>(event.duration).count();

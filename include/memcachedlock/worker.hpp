@@ -118,6 +118,8 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   ///
   /// `function` takes a `const Lease&`, a std::stop_token, or both in that order. It cannot be a
   /// coroutine, because its work must be complete when it returns.
+  /// @warning A function that takes only the Lease cannot see stop requests, so it must return on
+  ///   its own, or the destructor blocks. A function that loops needs the stop token.
   /// @throws InvalidKey if `key` is empty.
   /// @throws InvalidOption if an option is out of range or `function` is empty.
   /// @throws std::system_error if a thread cannot be started.

@@ -232,6 +232,36 @@ TEST_F(Metrics, ShowTheOldestHoldAndWaitWhileTheyLast) {
   EXPECT_EQ(since("held"), 0);
 }
 
+TEST_F(Metrics, OmitTheWaitOfAStandby) {
+  const auto figure = [&](const std::string& name) {
+    return value("memcachedlock_" + name + R"({lock="lock",mode="exclusive",scope=""})");
+  };
+  mcl::Lock leader(patient_client(server.address()), "key", {.renew = true});
+  leader.lock();
+  const mcl::LockedWorker standby(client(), "key", [](const std::stop_token&) {}, {.pause = 1h});
+  ASSERT_TRUE(eventually([&] {
+    return figure("contended_total") == 1 && !mcl::inspect(client(), "key")->waiters.empty();
+  }));
+  EXPECT_EQ(figure("waiting"), 0);
+  EXPECT_EQ(figure("waiting_since_seconds"), 0);
+
+  leader.unlock();
+  ASSERT_TRUE(eventually([&] { return figure("terms_total") == 1; }));
+  EXPECT_EQ(figure("waiting"), 0);
+  EXPECT_EQ(figure("wait_seconds_count"), 0);
+}
+
+TEST_F(Metrics, KeepTheOldestHoldAmongLocksWithoutTokens) {
+  const std::string series =
+      R"(memcachedlock_held_since_seconds{lock="lock",mode="exclusive",scope=""})";
+  options.observer->on_event({.kind = mcl::EventKind::acquired});
+  const double oldest = value(series);
+  std::this_thread::sleep_for(10ms);
+  options.observer->on_event({.kind = mcl::EventKind::acquired});
+  options.observer->on_event({.kind = mcl::EventKind::released});
+  EXPECT_EQ(value(series), oldest);
+}
+
 TEST_F(Metrics, KnowModesAndLeaders) {
   mcl::Lock reading(client(), "a", {.mode = mcl::Mode::shared});
   mcl::Lock slot(client(), "b", {.slots = 3});

@@ -38,6 +38,12 @@ class Worker : public testing::Test {
   std::vector<sim::Time> terms;
 };
 
+TEST_F(Worker, ReachesMaxHoldWithoutAWarning) {
+  const mcl::LockedWorker worker(new_client(), "key", noted_work(), {.max_hold = 1min});
+  sim::await([&] { return terms.size() == 3; });
+  EXPECT_EQ(sim::standard_error(), "");
+}
+
 TEST_F(Worker, OthersFindTheLeaderByItsNote) {
   const auto leaders_note = [&] { return mcl::inspect(client, "key").value().holders.at(0).note; };
   mcl::LockedWorker first(client, "key", work, {.note = "first:80"});

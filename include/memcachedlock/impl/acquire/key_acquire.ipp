@@ -14,6 +14,7 @@
 #include "../lease/single_lease.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../waiting/entry_observations.hpp"
+#include "../waiting/wait_warnings.hpp"
 #include "limits.hpp"
 #include "outer_leases.hpp"
 #include "provisional_leases.hpp"
@@ -255,6 +256,7 @@ void KeyAcquire::notify_contended() {
   Event event;
   event.kind = EventKind::contended;
   event.wait = wait_event_id(started_at_);
+  if (StandbyScope::is_active()) event.detail = Event::standby_detail;
   routed_lock().notify(event);
 }
 
@@ -317,7 +319,10 @@ void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp 
   Event event = make_outcome_event(kind, started_at_, was_contended);
   event.detail = detail;
   event.give_up = reason;
-  if (kind == EventKind::acquired) event.token = result_.lease->fencing_token_for_events();
+  if (kind == EventKind::acquired) {
+    event.token = result_.lease->fencing_token_for_events();
+    if (StandbyScope::is_active()) event.detail = Event::standby_detail;
+  }
   routed_lock().notify(event);
 }
 

@@ -192,6 +192,7 @@ class LockedWorker::State {
   /// whether memcached responds again, so that the status can be cleared. The blocking acquire
   /// cannot serve as that check, because it does not return while another process is the leader.
   void acquire(const std::stop_token& worker_stop_token) {
+    const detail::StandbyScope standby;
     const bool is_held = status().state == WorkerState::failing &&
                          lock_.try_lock_for(milliseconds(0), worker_stop_token);
     if (belongs_to_this_process()) {
@@ -199,7 +200,6 @@ class LockedWorker::State {
       is_failing_ = false;
     }
 
-    const detail::StandbyScope standby;
     if (!is_held) lock_.lock(worker_stop_token);
   }
 
@@ -297,10 +297,13 @@ class LockedWorker::State {
         const bool has_reached_max_hold =
             max_hold_.count() > 0 &&
             detail::Clock::now() - watch_started_at + lease_duration_ > max_hold_;
-        fail_and_request_stop(leadership, has_reached_max_hold
-                                              ? "WorkerOptions::max_hold was reached"
-                                              : "the lease was not renewed in time");
-        return;
+        if (!has_reached_max_hold)
+          return fail_and_request_stop(leadership, "the lease was not renewed in time");
+
+        // A healthy leader reaches max_hold too, so this is no cause for a warning.
+        constexpr const char* reason = "WorkerOptions::max_hold was reached";
+        record_failure_in_status(reason);
+        return request_function_stop(leadership, reason);
       }
       sleep_condition.wait_for(guard, watcher_stop_token, time_left - stop_margin_,
                                [] { return false; });

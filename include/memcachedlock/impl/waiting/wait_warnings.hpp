@@ -30,14 +30,16 @@ void report_recovery(const RoutedLock& lock) noexcept;
 /// Warns once per server if a fail-closed lock was acquired at a server that has evicted items.
 void warn_if_server_evicts(const RoutedLock& lock) noexcept;
 
-/// Suppresses warn_of_dead_holder() in the current thread while in scope. It is used by a standby,
-/// such as a candidate in leader election, for which waiting until the holder dies is normal.
+/// Marks the current thread as a candidate in leader election, for which waiting until the holder
+/// dies is normal. Suppresses warn_of_dead_holder(), and sets Event::is_standby().
 class StandbyScope {
  public:
   StandbyScope() noexcept;
   ~StandbyScope();
   StandbyScope(const StandbyScope&) = delete;
   StandbyScope& operator=(const StandbyScope&) = delete;
+
+  [[nodiscard]] static bool is_active() noexcept;
 };
 
 }  // namespace memcachedlock::detail

@@ -109,5 +109,6 @@ void warn_if_server_evicts(const RoutedLock& lock) noexcept {
 
 StandbyScope::StandbyScope() noexcept { is_in_standby_scope = true; }
 StandbyScope::~StandbyScope() { is_in_standby_scope = false; }
+bool StandbyScope::is_active() noexcept { return is_in_standby_scope; }
 
 }  // namespace memcachedlock::detail
