@@ -50,7 +50,8 @@ class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
 /// Thrown when a server responds but cannot be used for the lock. The message says what to do.
 ///
 /// The cause is usually a configuration problem:
-/// - The server is not memcached, or requires authentication.
+/// - The server is not memcached, or requires authentication. With the text protocol, missing
+///   authentication is reported as Unavailable instead.
 /// - The server has compare-and-swap disabled (`-C`), or is out of memory.
 /// - Another application uses the same item name as the lock. Change ClientOptions::prefix.
 ///

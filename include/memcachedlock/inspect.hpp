@@ -43,7 +43,8 @@ struct Participant {
 /// has had waiters, the times are accurate only to a few seconds.
 struct LockStatus {
   /// The key, as passed to inspect(). For a key with a scope, list_locks() returns `scope^key`. A
-  /// key that contains control characters or exceeds 400 bytes is shown as a 64-digit digest.
+  /// key that contains control characters or exceeds 399 bytes is shown as a 64-digit digest. For
+  /// this limit, each byte other than a letter, a digit or one of `-._~/` counts as three.
   /// inspect() accepts all of these forms.
   std::string key;
   std::string item;    ///< The name of the lock's item in memcached.

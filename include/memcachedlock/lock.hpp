@@ -220,7 +220,8 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] FencingToken fencing_token() const;
   /// Returns a stop token that signals lock loss.
   ///
-  /// If the lease is not renewed, the stop is requested shortly before it expires. The margin is
+  /// The stop request is the loss itself rather than advance notice, so owns_lock() is false from
+  /// then on. A lease that is not renewed counts as lost shortly before it expires. The margin is
   /// one eighth of the lease duration, and at most 500 ms. If the lock is taken away earlier, the
   /// holder notices only at its next memcached command, such as a renewal.
   ///

@@ -25,6 +25,9 @@ namespace memcachedlock {
 /// fewer than three servers the lock still works, but a single server failure can cause lock loss.
 /// An uncontended acquisition takes about twice as long as with a Lock.
 ///
+/// All servers must be reachable when a server list is first used, and when a lease is requested
+/// that is longer than any before.
+///
 /// All users of a key must use MajorityLock or LockOptions::majority. If a plain Lock and a
 /// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. The mismatch can
 /// go undetected while the key's first server is down or has just restarted.

@@ -90,7 +90,7 @@ enum class RestartGuard {
 /// The mode of a reader-writer lock.
 enum class Mode {
   exclusive,  ///< Write lock with one holder, or a semaphore with LockOptions::slots holders.
-  shared      ///< Read lock with any number of concurrent holders.
+  shared      ///< Read lock with up to 1,000 concurrent holders.
 };
 
 /// Returns the name of the enumerator.
@@ -113,7 +113,7 @@ struct LockOptions {
   ///
   /// Must be positive and at most 30 days minus 2 s (default: 30 s). If the holder crashes, a
   /// waiter gets the lock when the lease expires. If no waiter was watching the lock for the whole
-  /// lease, the takeover can take up to 4.5 s longer. See `guide/leases.md`.
+  /// lease, the takeover can be late by 4.5 s plus 0.1% of the lease. See `guide/leases.md`.
   std::chrono::milliseconds timeout{30'000};
   /// Polling interval of the first waiter when it cannot be notified (see ClientOptions::notify).
   ///

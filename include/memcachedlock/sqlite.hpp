@@ -194,7 +194,8 @@ inline void fence(sqlite3* database, const std::string& key, const FencingToken&
 /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
 void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOptions& = {}) = delete;
 
-/// Checks all fencing tokens of a lease, which may belong to any type of lock.
+/// Checks all fencing tokens of a lease, which must belong to an exclusive lock. A valid reader or
+/// semaphore holder would be rejected as soon as a later one has called fence().
 ///
 /// Unlike a token, a lease identifies its scope and prefix. If all writers pass their leases,
 /// fence() therefore never rejects a writer because of a holder of the same key in another scope.
