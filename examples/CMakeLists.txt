@@ -26,8 +26,8 @@ function(memcachedlock_example name source)
 endfunction()
 
 foreach(name IN ITEMS deadline first_lock first_writer guard keys long_work majority member operations
-    options readers request restart service transfer two_processes with_lock with_rlock with_zlock worker
-    write_function zlock)
+    options readers request restart run_once service transfer two_processes with_lock with_rlock with_zlock
+    worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)
@@ -43,4 +43,5 @@ memcachedlock_example(rocksdb rocksdb.cpp RocksDB PkgConfig::ROCKSDB)
 memcachedlock_example(sqlite sqlite.cpp SQLite SQLite::SQLite3)
 memcachedlock_example(stampede stampede.cpp libmemcached PkgConfig::LIBMEMCACHED)
 memcachedlock_example(testing testing.cpp GoogleTest GTest::gtest_main)
+memcachedlock_example(version_column version_column.cpp libpqxx PkgConfig::PQXX)
 memcachedlock_example(warnings monitoring/warnings.cpp)

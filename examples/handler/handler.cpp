@@ -53,6 +53,7 @@ int main() {
   sql.exec("ANALYZE accounts");
 
   const auto servers = memcachedlock::servers_from_environment();
+  // Omit target_session_attrs behind PgBouncer, where it can reject a promoted standby.
   AccountHandler handler(
       "application_name=example_handler target_session_attrs=read-write "
       "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1",

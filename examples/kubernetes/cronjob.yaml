@@ -1,0 +1,23 @@
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: reports}
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 300  # with --wait and the pod's startup, less than --at-least
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      template:
+        metadata: {labels: {memcachedlock: client}}
+        spec:
+          restartPolicy: Never
+          containers:
+            - name: reports
+              image: reports:1.0  # your image, with memcachedlock and the job
+              command: [memcachedlock, run, reports, --lease=30s, --wait=1m, --at-least=1h, --conflict-exit-code=0, --]
+              args: [make-reports]
+              env:
+                - name: MEMCACHEDLOCK_SERVERS
+                  value: locks-0.locks.shop.svc,locks-1.locks.shop.svc,locks-2.locks.shop.svc

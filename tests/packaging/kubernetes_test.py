@@ -1,0 +1,64 @@
+#!/usr/bin/python3
+"""kubernetes_test.py DIRECTORY PROGRAM: checks that the manifests in DIRECTORY agree with each other, and runs the
+CronJob's command with PROGRAM as memcachedlock. Runs under with_memcached.sh, and needs no cluster."""
+import os
+import pathlib
+import subprocess
+import sys
+
+try:
+    import yaml
+except ImportError:
+    print("python3-yaml is not installed")
+    sys.exit(1 if os.environ.get("CI") else 77)
+
+directory, program = sys.argv[1:]
+specs = {(item["apiVersion"], item["kind"], item["metadata"]["name"]): item["spec"]
+         for path in pathlib.Path(directory).glob("*.yaml") for item in yaml.safe_load_all(path.read_text())}
+
+servers = specs["apps/v1", "StatefulSet", "locks"]
+service = specs["v1", "Service", servers["serviceName"]]
+server_labels = servers["template"]["metadata"]["labels"]
+assert service["clusterIP"] == "None"
+assert service["selector"] == servers["selector"]["matchLabels"] == server_labels
+assert "-M" in servers["template"]["spec"]["containers"][0]["args"]
+assert servers["minReadySeconds"] >= 45 + 30  # the gap between restarts plus the DNS cache
+
+cron = specs["batch/v1", "CronJob", "reports"]
+pod = cron["jobTemplate"]["spec"]["template"]
+[container] = pod["spec"]["containers"]
+names = [f"locks-{index}.{servers['serviceName']}.shop.svc" for index in range(servers["replicas"])]
+assert container["env"] == [{"name": "MEMCACHEDLOCK_SERVERS", "value": ",".join(names)}]
+assert len(cron["schedule"].split()) == 5
+assert pod["spec"]["restartPolicy"] == "Never"
+
+client_pods = {"podSelector": {"matchLabels": pod["metadata"]["labels"]}}
+server_pods = {"podSelector": {"matchLabels": server_labels}}
+udp = [{"protocol": "UDP", "port": 32768, "endPort": 60999}]
+tcp = [{"protocol": "TCP", "port": service["ports"][0]["port"]}]
+assert specs["networking.k8s.io/v1", "NetworkPolicy", "lock-clients"] == {
+    **client_pods, "policyTypes": ["Ingress", "Egress"], "ingress": [{"from": [client_pods], "ports": udp}],
+    "egress": [{"to": [client_pods], "ports": udp}, {"to": [server_pods], "ports": tcp}]}
+assert specs["networking.k8s.io/v1", "NetworkPolicy", "lock-servers"] == {
+    **server_pods, "policyTypes": ["Ingress"], "ingress": [{"from": [client_pods], "ports": tcp}]}
+
+command = container["command"]
+options = dict(word.split("=") for word in command if "=" in word)
+lease, wait, at_least = (int(options[name][:-1]) * {"s": 1, "m": 60, "h": 3600}[options[name][-1]]
+                         for name in ("--lease", "--wait", "--at-least"))
+assert command[0] == "memcachedlock"
+assert wait > lease + 15  # a replacement pod outlasts the lease of a crashed pod
+assert at_least > cron["startingDeadlineSeconds"] + wait
+
+
+def expect(words, status, output, **variables):
+    result = subprocess.run([program, *words[1:]], stdout=subprocess.PIPE, text=True, env={**os.environ, **variables})
+    assert (result.returncode, result.stdout) == (status, output), result
+
+
+short_wait = ["--wait=1s" if word.startswith("--wait=") else word for word in command]
+job = ["echo", *container["args"]]
+expect(command + ["sh", "-c", "exit 3"], 3, "")  # a failure leaves the key free for the retry
+expect(command + job, 0, "make-reports\n")
+expect(short_wait + job, 0, "")  # a duplicate pod skips the job
+expect(short_wait + job, 69, "", MEMCACHEDLOCK_SERVERS=os.environ["WORK"] + "/missing.sock")
