@@ -21,8 +21,8 @@ namespace memcachedlock {
 /// DeferredWaits, none of them has any effect.
 ///
 /// In your own loop, LockOptions::max_pending can reject a retry as if it were a new transaction. A
-/// retry is exempt only if the previous attempt waited for a lock. See `guide/nesting.md` for other
-/// limitations.
+/// retry is exempt only if the previous attempt waited for a lock. See `guide/edge-cases.md` for
+/// other limitations.
 class MEMCACHEDLOCK_EXPORT DeferredWaits {
  public:
   /// Starts the first attempt, without contacting memcached.

@@ -32,8 +32,8 @@ namespace memcachedlock {
 ///
 /// Threads that acquire ZLocks in opposite orders do not deadlock, because after 100 ms at least
 /// one of them continues without the lock that it is waiting for. Deadlocks are broken in this way
-/// only for waits that use OnUnavailable::proceed and have no timeout. See "Deadlocks" in
-/// `guide/guarantees.md` for the other conditions.
+/// only for waits that use OnUnavailable::proceed and have no timeout. See
+/// `guide/edge-cases.md` for the other conditions.
 ///
 /// Use this class if you need a lock object, and with_zlock() to wrap a function. See BasicLock for
 /// the inherited member functions and thread safety.

@@ -70,7 +70,7 @@ struct ZLockOptions {
   ///
   /// The last three conditions ensure that no code can observe the lease. The automatic first lease
   /// is 400 ms, or more for many keys or a distant server. With this lease, a stall causes lock
-  /// loss only if another writer takes the key. See `guide/leases.md`.
+  /// loss only if another writer takes the key. See `guide/edge-cases.md`.
   std::chrono::milliseconds first_lease{0};
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
