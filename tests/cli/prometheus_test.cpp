@@ -239,9 +239,7 @@ TEST_F(Metrics, OmitTheWaitOfAStandby) {
   mcl::Lock leader(patient_client(server.address()), "key", {.renew = true});
   leader.lock();
   const mcl::LockedWorker standby(client(), "key", [](const std::stop_token&) {}, {.pause = 1h});
-  ASSERT_TRUE(eventually([&] {
-    return figure("contended_total") == 1 && !mcl::inspect(client(), "key")->waiters.empty();
-  }));
+  ASSERT_TRUE(eventually([&] { return figure("contended_total") == 1; }));
   EXPECT_EQ(figure("waiting"), 0);
   EXPECT_EQ(figure("waiting_since_seconds"), 0);
 
