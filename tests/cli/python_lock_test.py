@@ -1,0 +1,108 @@
+"""Tests examples/lock.py under signals. Usage: with_memcached.sh python3 THIS_FILE TOOL"""
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+import unittest
+
+EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
+SERVICE = """
+import signal, sys
+from lock import lock
+signal.signal(signal.SIGINT, signal.default_int_handler)
+for name in "HUP", "QUIT", "TERM", "USR1", "USR2", "TSTP":
+    signal.signal(signal.Signals["SIG" + name], lambda *_: None)
+exec(sys.argv[2])
+try:
+    with lock(sys.argv[1], "--request-timeout", "1m", *sys.argv[3:]):
+        print("held", flush=True)
+        input()
+except KeyboardInterrupt:
+    print("interrupted")
+except RuntimeError as error:
+    print(error)
+"""
+
+
+def tool(*arguments):
+    return subprocess.run(["memcachedlock", "--request-timeout", "1m", *arguments],
+                          capture_output=True, text=True)
+
+
+class PythonLock(unittest.TestCase):
+    def start(self, setup="", *options):
+        service = subprocess.Popen(
+            [sys.executable, "-B", "-c", SERVICE, self.id(), setup, *options], cwd=EXAMPLES,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True)
+
+        def stop():
+            with service, contextlib.suppress(ProcessLookupError):
+                if service.returncode is None:
+                    os.killpg(service.pid, signal.SIGKILL)
+        self.addCleanup(stop)
+        return service
+
+    def hold(self, setup=""):
+        service = self.start(setup)
+        self.assertEqual(service.stdout.readline(), "held\n")
+        return service
+
+    def waiters(self):
+        status = json.loads(tool("inspect", self.id(), "--json").stdout)
+        return {waiter["pid"] for waiter in status["waiters"]}
+
+    def wait_until(self, condition):
+        deadline = time.monotonic() + 60
+        while not condition():
+            self.assertLess(time.monotonic(), deadline)
+            time.sleep(0.01)
+
+    def finish(self, service, output):
+        self.assertEqual(service.communicate("\n", timeout=60)[0], output)
+        self.assertEqual(service.returncode, 0)
+
+    def test_handled_signals_keep_the_lock(self):
+        holder = self.hold("signal.signal(signal.SIGINT, lambda *_: None)")
+        for name in "HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "TSTP":
+            os.killpg(holder.pid, signal.Signals["SIG" + name])
+        self.assertEqual(tool("run", self.id(), "--wait", "300ms", "--", "true").returncode, 1)
+        self.finish(holder, "")
+        self.assertEqual(tool("inspect", self.id()).returncode, 1)
+
+    def test_a_handled_signal_continues_the_wait(self):
+        holder, waiter = self.hold(), self.start()
+        self.wait_until(self.waiters)
+        os.killpg(waiter.pid, signal.SIGTERM)
+        self.finish(holder, "")
+        self.finish(waiter, "held\n")
+
+    def test_an_exception_cancels_the_wait(self):
+        self.hold()
+        for setup in "", "signal.signal(signal.SIGTERM, signal.SIG_IGN)":
+            self.wait_until(lambda: not self.waiters())
+            waiter = self.start(setup)
+            self.wait_until(self.waiters)
+            waiter.send_signal(signal.SIGINT)
+            self.finish(waiter, "interrupted\n")
+
+    def test_an_exception_or_a_crash_releases_the_lock(self):
+        for number in signal.SIGINT, signal.SIGKILL:
+            self.hold().send_signal(number)
+            self.wait_until(lambda: tool("inspect", self.id()).returncode == 1)
+
+    def test_lock_loss_is_reported(self):
+        holder = self.hold()
+        tool("break", self.id(), "--yes")
+        self.finish(holder, f"the lock {self.id()} was lost: status 75\n")
+
+    def test_best_effort_mode_needs_no_token(self):
+        self.finish(self.start("", "--best-effort"), "held\n")
+
+
+if __name__ == "__main__":
+    os.environ["PATH"] = f"{pathlib.Path(sys.argv.pop(1)).resolve().parent}:{os.environ['PATH']}"
+    unittest.main()
