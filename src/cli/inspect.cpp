@@ -38,6 +38,10 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
     print(fmt::format("{} is free\n", printable(key)));
   }
   if (lock) return status::success;
+  // Searching the other scopes would require listing every server, so only remind interactive
+  // users.
+  if (common.scope.empty() && isatty(STDOUT_FILENO) != 0)
+    warn("if the lock has a scope, pass it with --scope; list shows the locks of all scopes");
   // Best-effort mode has no restart guard to report.
   if (client.options().best_effort) return status::negative_result;
   const ServerAddress& key_server = client.server_of(key, common.scope);

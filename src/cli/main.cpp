@@ -312,7 +312,7 @@ void CommandLine::add_lease_options(CLI::App& command) {
   add_duration_option(
       command, "--lease,--timeout",
       "Set the lease duration (TTL), which is how long others wait if this host crashes "
-      "(default: 30s)",
+      "(default: the longer of 30s and --at-least, but at most --max-hold)",
       [this](milliseconds lease) { run.lease = lease; });
   add_duration_option(command, "--max-hold",
                       "Treat the lock as lost after holding it for this long (default: no limit)",
@@ -442,6 +442,7 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     if (!run.command.empty())
       throw UsageError("specify either --shell or a command after --, not both");
     run.command = {"/bin/sh", "-c", shell_command};
+    run.is_shell_command = true;
   }
   if (run.command.empty()) {
     throw UsageError(

@@ -15,19 +15,24 @@ namespace {
 /// Returns the first line of the file. No option takes the password itself, because all users of
 /// the machine can see command lines.
 std::string read_password(const std::string& file) {
+  errno = 0;
   std::ifstream in(file);
-  const std::string cause = in ? "the file is empty" : std::generic_category().message(errno);
-  std::string line;
-  if (!std::getline(in, line)) {
+  if (in.peek() == std::ifstream::traits_type::eof()) {
+    const std::string cause =
+        errno == 0 ? "the file is empty" : std::generic_category().message(errno);
     // The user may have passed the password itself by mistake, so the message quotes the argument
     // only if it is clearly a path.
     const bool is_clearly_a_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
     throw UsageError(fmt::format("cannot read the password from {}: {}",
                                  is_clearly_a_path ? '"' + file + '"' : "--password-file", cause));
   }
-  if (line.find('\0') != std::string::npos)
-    throw UsageError(
-        fmt::format("\"{}\" contains a NUL byte and may be UTF-16; save it as UTF-8", file));
+  // Check each byte as it is read, because a device such as /dev/zero never ends its first line.
+  std::string line;
+  for (char byte = 0; in.get(byte) && byte != '\n'; line += byte) {
+    if (byte == '\0')
+      throw UsageError(fmt::format(
+          "\"{}\" contains a NUL byte, so it is binary or UTF-16; use a UTF-8 text file", file));
+  }
   return line;
 }
 

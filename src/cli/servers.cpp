@@ -26,6 +26,24 @@ std::string state_label(const ServerState& state) {
   return state.in_use ? "in use" : "left out";
 }
 
+constexpr const char* stray_list_advice =
+    "if a list was recorded by mistake, stop its clients and restart only the servers that store "
+    "it";
+
+/// Returns advice if the user has named an unused server that is not in the recorded `list`, and
+/// otherwise an empty string.
+std::string unlisted_server_advice(const std::vector<ServerState>& states,
+                                   const std::string& list) {
+  const std::string delimited_list = ',' + list + ',';
+  for (const ServerState& state : states) {
+    if (state.confirmed || delimited_list.find(',' + state.server + ',') != std::string::npos)
+      continue;
+    return fmt::format("\n{} is not in that list, and can be added with servers move\n{}",
+                       state.server, stray_list_advice);
+  }
+  return {};
+}
+
 /// Returns a summary of which server list the clients use, according to the servers.
 std::string summarize_servers(const std::vector<ServerState>& states) {
   std::vector<std::string> lists;
@@ -46,17 +64,17 @@ std::string summarize_servers(const std::vector<ServerState>& states) {
     if (separator_pos == std::string::npos) {
       return (all_responded ? "all clients use "
                             : "according to the servers that responded, all clients use ") +
-             lists[0];
+             lists[0] + unlisted_server_advice(states, lists[0]);
     }
     return fmt::format(
-        "moving from {} to {}: memcachedlock servers move --to {} completes the change",
-        lists[0].substr(0, separator_pos), lists[0].substr(separator_pos + 3),
-        lists[0].substr(separator_pos + 3));
+        "moving from {0} to {1}; complete the change with memcachedlock --servers {0} servers move "
+        "--to {1}",
+        lists[0].substr(0, separator_pos), lists[0].substr(separator_pos + 3));
   }
   std::string text =
       "the servers report different lists, which happens briefly during a server list change:";
   for (const std::string& list : lists) text += "\n  " + list;
-  return text;
+  return text + '\n' + stray_list_advice;
 }
 
 nlohmann::json json_of(const ServerState& state) {
@@ -191,8 +209,9 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   } else if (outcome == Moved::begun) {
     print(fmt::format(
         "both lists are active, so clients can start with either; complete the change with "
-        "memcachedlock servers move --to {}\n",
-        options.to));
+        "memcachedlock --servers {} servers move --to {}{}\n",
+        detail::list_text(client.servers()), detail::list_text(parse_servers(options.to)),
+        move.gone.empty() ? "" : " --gone " + detail::list_text(move.gone)));
   } else {
     print(fmt::format(
         "all clients use {} now; configure it for all clients before they are restarted\n",

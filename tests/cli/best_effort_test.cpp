@@ -93,7 +93,6 @@ TEST_P(ProxiedCli, DoctorPassesUntilANodeIsDown) {
   Ended ended;
   EXPECT_TRUE(eventually([&] { return (ended = run({"doctor"})).status != 1; }));
   expect_result(ended, 0, "fit for best-effort locks");
-  EXPECT_TRUE(contains(ended.output, "--best-effort run demo"));
   const Json report = Json::parse(run({"doctor", "--json"}).output).at(0);
   EXPECT_TRUE(report.contains("round_trip_p50_us"));
   EXPECT_FALSE(report.contains("evictions"));

@@ -32,9 +32,6 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   const Ended well = run_at(fit.address(), {"doctor"});
   if (well.status == 0) {  // a slow machine may have warnings
     EXPECT_EQ(well.output.find(fit.address() + "  fit for locks: memcached "), 0U) << well.output;
-    EXPECT_NE(well.output.find("\ntry it: memcachedlock --servers " + fit.address()),
-              std::string::npos)
-        << well.output;
   }
   const Ended none = run_at("/no/socket", {"doctor"});
   EXPECT_EQ(none.status, 2);

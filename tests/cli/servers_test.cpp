@@ -41,14 +41,15 @@ TEST_F(CliList, AnotherServerListIsAnError) {
     const Ended ended = run(words);
     EXPECT_EQ(ended.status, 76) << words[0];
     EXPECT_TRUE(is_one_line(ended.errors)) << ended.errors;
-    EXPECT_NE(ended.errors.find("servers move --to"), std::string::npos) << ended.errors;
+    EXPECT_NE(ended.errors.find(second.address()), std::string::npos) << ended.errors;
+    EXPECT_EQ(ended.errors.find("servers move"), std::string::npos) << ended.errors;
   }
   EXPECT_EQ(content(file("ran")), "");
   EXPECT_EQ(access(file("ran").c_str(), F_OK), -1);
   const Ended doctor = run({"doctor"});
   EXPECT_EQ(doctor.status, 2);
   EXPECT_NE(doctor.output.find("server list "), std::string::npos) << doctor.output;
-  EXPECT_NE(doctor.output.find("servers move --to"), std::string::npos) << doctor.output;
+  EXPECT_EQ(doctor.output.find("servers move"), std::string::npos) << doctor.output;
   EXPECT_NE(run({"top", "--count", "1"}).output.find("is used with"), std::string::npos);
 }
 

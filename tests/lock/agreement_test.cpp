@@ -165,7 +165,8 @@ TEST_F(Agreement, TheErrorNamesBothListsAndTheWayOut) {
     const std::string said = error.what();
     EXPECT_NE(said.find(error.ours()), std::string::npos) << said;
     EXPECT_NE(said.find(error.theirs()), std::string::npos) << said;
-    EXPECT_NE(said.find("memcachedlock servers move --to " + error.ours()), std::string::npos)
+    EXPECT_NE(said.find("memcachedlock --servers " + error.ours() + " servers show"),
+              std::string::npos)
         << said;
     EXPECT_NE(said.find(error.server()), std::string::npos) << said;
     EXPECT_EQ(error.key(), "key");

@@ -54,7 +54,7 @@ bool was_started_under_holder(pid_t process, const std::string& holder_id) {
   return read_environment_variable(process, holders_env_var).find(holder_id) != std::string::npos;
 }
 
-pid_t find_blocking_enclosing_run(const LockStatus& lock) {
+pid_t find_blocking_enclosing_run(const LockStatus& lock, bool needs_only_one_slot) {
   std::istringstream enclosing_holder_ids(env_var_or_empty(holders_env_var));
   std::vector<std::string> holder_ids;
   for (std::string id; enclosing_holder_ids >> id;) holder_ids.push_back(id);
@@ -65,10 +65,10 @@ pid_t find_blocking_enclosing_run(const LockStatus& lock) {
   const auto enclosing_holder =
       std::find_if(lock.holders.begin(), lock.holders.end(), is_enclosing_run);
   if (enclosing_holder == lock.holders.end()) return 0;
-  // In a semaphore, a holder that is not an enclosing run can release its slot, so waiting does not
-  // deadlock.
+  // In a semaphore, a holder that is not an enclosing run can release its slot, so waiting for a
+  // slot does not deadlock. An exclusive lock needs all slots to be free.
   const bool unrelated_holder_may_release =
-      lock.slots > 1 && !std::ranges::all_of(lock.holders, is_enclosing_run);
+      needs_only_one_slot && lock.slots > 1 && !std::ranges::all_of(lock.holders, is_enclosing_run);
   return unrelated_holder_may_release ? 0 : enclosing_holder->pid;
 }
 

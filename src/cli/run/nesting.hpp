@@ -28,9 +28,9 @@ void export_lock_to_environment(const std::string& tokens, const std::string& ho
 bool is_nested();
 
 /// Returns the PID of an enclosing `run` that holds `lock`. That run waits for this process to
-/// exit, so waiting for the lock would deadlock. Returns 0 if there is no such run, or if the lock
-/// is a semaphore and an unrelated holder could release a slot.
-pid_t find_blocking_enclosing_run(const LockStatus& lock);
+/// exit, so waiting for the lock would deadlock. Returns 0 if there is no such run, or if this run
+/// needs only one slot of a semaphore and an unrelated holder could release one.
+pid_t find_blocking_enclosing_run(const LockStatus& lock, bool needs_only_one_slot);
 
 /// Returns whether MEMCACHEDLOCK_HOLDERS in the environment of `process` contains `holder_id`. If
 /// so, the process descends from the `run` whose own_holder_id() is `holder_id`.

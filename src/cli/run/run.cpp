@@ -70,6 +70,13 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
                         [&] { return child.find_remaining_process(); }};
   CommandResult result{.has_started = true};
   result.was_lock_lost = supervise(command, lock, {.signal_fd = signal_fd});
+  // flock(1) stays locked until background processes exit, so a line that is copied from it can
+  // lose its mutual exclusion unnoticed.
+  if (options.is_shell_command && !result.was_lock_lost && child.find_remaining_process() != 0) {
+    warn("the command left processes running, which " + lock.name(RunLock::KeySelection::all_keys) +
+         " no longer protects; end the command with `wait`, use `setsid -w` instead of `setsid`, "
+         "and avoid bash syntax such as &>, because the shell is /bin/sh");
+  }
   result.exec_error = child.exec_error();
   result.status = child.status();
   // Stop the guard process (which kills the command if this process is killed) now, because it

@@ -20,6 +20,7 @@ enum class KillMode { control_group, mixed };
 struct RunOptions {
   std::vector<std::string> keys;
   std::vector<std::string> command;
+  bool is_shell_command = false;      ///< `command` comes from --shell
   std::optional<milliseconds> wait;   ///< wait timeout; unset waits forever, 0 does not wait
   std::optional<milliseconds> lease;  ///< if unset, lease_length() chooses a default
   milliseconds max_hold{0};           ///< LockOptions::max_hold

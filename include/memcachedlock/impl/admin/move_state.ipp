@@ -202,19 +202,20 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     // The metadata holds at most two lists, so adding a third would drop one of them, although keys
     // are still locked on its servers.
     if (metadata->next && metadata->next->text != new_list.text()) {
-      problems.push_back(
-          fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
-                      "servers move --to {})",
-                      view.server->name(), metadata->next->text, metadata->next->text));
+      problems.push_back(fmt::format(
+          "{} is already moving to \"{}\": finish that change first (memcachedlock "
+          "--servers {} servers move --to {})",
+          view.server->name(), metadata->next->text, metadata->list.text, metadata->next->text));
       continue;
     }
 
     // Clients with two different old lists could lock the same key on different servers.
     const Routing& old_list = membership_tracker.routing_cache().routing(metadata->list.text);
     if (summary.old_list != nullptr && summary.old_list != &old_list) {
-      problems.push_back(fmt::format(R"({} uses the server list "{}", but other servers use "{}")",
-                                     view.server->name(), old_list.text(),
-                                     summary.old_list->text()));
+      problems.push_back(fmt::format(
+          "{} uses the server list \"{}\", but other servers use \"{}\": if one of these lists was "
+          "recorded by mistake, stop its clients and restart only the servers that store it",
+          view.server->name(), old_list.text(), summary.old_list->text()));
     }
     summary.old_list = &old_list;
   }
@@ -237,8 +238,8 @@ void check_revert_is_safe(const ClusterView& cluster_view, const StoredListSumma
   if (!is_completed_on_some_server) return;
   throw_if_any_problem(
       {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
-                   "(memcachedlock servers move --to {})",
-                   old_list.text(), old_list.text())});
+                   "(memcachedlock --servers {} servers move --to {})",
+                   old_list.text(), old_list.text(), old_list.text())});
 }
 
 /// Checks that each server declared permanently down (--gone) is in the old list and not in the new

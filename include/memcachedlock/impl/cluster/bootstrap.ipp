@@ -171,8 +171,9 @@ std::string server_removal_advice(const Routing& list, const Server& unresponsiv
   std::vector<ServerAddress> remaining_servers = list.addresses();
   std::erase(remaining_servers, unresponsive_server.address());
   return fmt::format(
-      "; if the server is permanently gone, run: memcachedlock servers move --to {} --gone {}",
-      list_text(remaining_servers), unresponsive_server.name());
+      "; if the server is permanently gone, run: memcachedlock --servers {} servers move --to {} "
+      "--gone {}",
+      list.text(), list_text(remaining_servers), unresponsive_server.name());
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws

@@ -178,12 +178,14 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
                     server.name(), metadata.list.text),
         key, SharedFailure::Kind::replaced);
   }
+  // Suggest only a read-only command. This client's list is probably the wrong one, and switching
+  // to it would lock out all other clients.
   raise_servers_differ(
       server, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
-                  "example in MEMCACHEDLOCK_SERVERS; {3}. To switch all clients to \"{0}\", run: "
-                  "memcachedlock servers move --to {0}",
+                  "example in MEMCACHEDLOCK_SERVERS; {3}. If that list is outdated or wrong, run: "
+                  "memcachedlock --servers {0} servers show",
                   current.list->text(), server.name(), metadata.list.text, best_effort_advice),
       key);
 }

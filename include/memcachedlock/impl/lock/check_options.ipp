@@ -75,6 +75,12 @@ void reject_shared_mode_with_slots(int slots) {
 }
 
 void check_options(const LockOptions& options, LockType type) {
+  // Check at_least first, because the command-line tool derives its default lease from it.
+  if (options.at_least.count() < 0 || options.at_least > max_lease_duration) {
+    throw InvalidOption(fmt::format(
+        "LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days minus 2 s)",
+        options.at_least.count(), max_lease_duration.count()));
+  }
   check_duration_option("timeout", options.timeout);
   check_duration_option("interval", options.interval);
   constexpr int slot_limit = max_slots;
@@ -84,11 +90,6 @@ void check_options(const LockOptions& options, LockType type) {
   }
   if (options.slots > 1 && options.mode == Mode::shared)
     reject_shared_mode_with_slots(options.slots);
-  if (options.at_least.count() < 0 || options.at_least > max_lease_duration) {
-    throw InvalidOption(fmt::format(
-        "LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days minus 2 s)",
-        options.at_least.count(), max_lease_duration.count()));
-  }
   if (options.max_wait.count() < 0) {
     throw InvalidOption(
         fmt::format("LockOptions::max_wait is {} ms; it must be 0 (no limit) or more",

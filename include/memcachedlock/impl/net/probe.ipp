@@ -80,6 +80,10 @@ constexpr std::string_view sasl_mechanisms_request =
 constexpr const char* auth_not_supported_message =
     "it does not accept authentication; start memcached with -S, or unset ClientOptions::sasl_user";
 
+constexpr const char* auth_on_unix_socket_message =
+    "requires authentication (SASL), which libmemcached does not support on a Unix socket: use "
+    "TCP, or start memcached without -S and restrict the socket's permissions (-a)";
+
 constexpr const char* binary_only_message =
     "it responded only in the binary protocol; if this persists, choose Protocol::binary, or start "
     "it with another protocol (-B)";
@@ -144,7 +148,9 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
                                                          const ClientOptions& options,
                                                          bool speaks_text_protocol) try {
   const auto needs_auth = requires_auth(target);
-  if (!needs_auth || target.address.is_unix_socket()) return std::nullopt;
+  if (!needs_auth) return std::nullopt;
+  if (target.address.is_unix_socket())
+    return *needs_auth ? std::optional(ServiceProblem{auth_on_unix_socket_message}) : std::nullopt;
   const bool has_sasl_user = !options.sasl_user.empty();
   if (*needs_auth && !has_sasl_user) return ServiceProblem{auth_required_message};
   if (!*needs_auth && has_sasl_user) return transient_problem(auth_not_supported_message);
@@ -158,9 +164,12 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
 
 /// Tries other protocols to identify a server that closed the connection in response to `version`.
 ServiceProblem diagnose_with_other_protocols(const ProbeTarget& target, bool was_reset) {
-  if (const auto needs_auth = requires_auth(target))
-    return transient_problem(*needs_auth ? fmt::format("it {}", auth_required_message)
-                                         : binary_only_message);
+  if (const auto needs_auth = requires_auth(target)) {
+    if (!*needs_auth) return transient_problem(binary_only_message);
+    return transient_problem(fmt::format("it {}", target.address.is_unix_socket()
+                                                      ? auth_on_unix_socket_message
+                                                      : auth_required_message));
+  }
   if (speaks_tls(target)) return {tls_required_message};
   if (!query(target, get_request).empty())
     return was_reset ? transient_problem(connection_reset_message) : possible_proxy_problem();
