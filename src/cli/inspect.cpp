@@ -40,7 +40,10 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   if (lock) return status::success;
   // Searching the other scopes would require listing every server, so only remind interactive
   // users.
-  if (common.scope.empty() && isatty(STDOUT_FILENO) != 0)
+  const bool is_interactive = isatty(STDOUT_FILENO) != 0;
+  if (client.options().best_effort && is_interactive)
+    warn("if the holder uses a proxy, pass the proxy's address with --servers");
+  if (common.scope.empty() && is_interactive)
     warn("if the lock has a scope, pass it with --scope; list shows the locks of all scopes");
   // Best-effort mode has no restart guard to report.
   if (client.options().best_effort) return status::negative_result;

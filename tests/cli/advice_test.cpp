@@ -158,6 +158,8 @@ TEST_F(Cli, InspectMentionsScopesOnlyOnATerminal) {
   };
   EXPECT_TRUE(contains(on_terminal({"inspect", "job"}), "--scope"));
   EXPECT_FALSE(contains(on_terminal({"inspect", "job", "--scope", "shop"}), "--scope"));
+  EXPECT_TRUE(contains(on_terminal({"inspect", "job", "--best-effort"}), "proxy"));
+  EXPECT_FALSE(contains(on_terminal({"inspect", "job"}), "proxy"));
   EXPECT_FALSE(contains(run({"inspect", "job"}).errors, "--scope"));
 }
 
