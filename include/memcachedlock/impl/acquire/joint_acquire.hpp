@@ -56,8 +56,7 @@ class JointAcquire {
   /// An asynchronous acquire must retry immediately, but in the thread pool of server(), so that an
   /// unresponsive server delays only its own pool.
   struct RetryNow {};
-  using Result = std::variant<Acquired, Contender::Contended, Contender::BlockedByGuard,
-                              Contender::CompactionDelay, Busy, RetryNow>;
+  using Result = std::variant<Acquired, Contended, BlockedByGuard, CompactionDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread of this process has passed
   /// the lock directly to this acquire (`handed_over`), accepts that lock instead (see
   /// Contender::accept_hand_over()).
@@ -74,7 +73,7 @@ class JointAcquire {
   /// lazily, because a reentrant acquire sends no such requests.
   Contender& contender();
   [[nodiscard]] bool has_prefetched_response() const {
-    return contender_ && contender_->has_prefetched_response();
+    return contender_ && contender_->entry().has_prefetched_response();
   }
   /// Whether the key must be locked at two servers and is so far held only at the first.
   [[nodiscard]] bool is_held_at_first_server_only() const noexcept {
@@ -95,7 +94,7 @@ class JointAcquire {
   /// two servers only during a server list change.
   void release_at_first_server() noexcept;
   void shorten_unconfirmed_grants() noexcept {
-    if (contender_) contender_->shorten_unconfirmed_grants();
+    if (contender_) contender_->entry().shorten_unconfirmed_grants();
   }
   void dequeue_async() noexcept;
   void forget() noexcept;
@@ -105,9 +104,9 @@ class JointAcquire {
                                     HandedOverLock* handed_over);
   /// Handles the response from the key's first server. Returns nullopt if another request must
   /// follow immediately.
-  std::optional<Result> handle_first_server_result(Contender::Attempt attempt);
+  std::optional<Result> handle_first_server_result(AttemptResult attempt);
   std::optional<Result> try_acquire_at_second_server();
-  std::optional<Result> handle_second_server_result(Contender::Attempt attempt);
+  std::optional<Result> handle_second_server_result(AttemptResult attempt);
   std::optional<Result> try_acquire_at_first_server(Contender::QueueJoinPolicy join_policy,
                                                     HandedOverLock* handed_over);
   /// Restarts the acquire at `new_server`. If `new_server` is null, uses the server that stores the
@@ -118,7 +117,7 @@ class JointAcquire {
   const OwnerId owner_;
   const WaitContext& wait_;
   std::optional<Contender> contender_;
-  std::optional<Contender::NeedsSecondServer> first_server_grant_;
+  std::optional<NeedsSecondServer> first_server_grant_;
 };
 
 }  // namespace memcachedlock::detail

@@ -96,25 +96,25 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
   // Create the contender before calling take(). If contender() threw after take(), nobody would
   // release the handed-over lock.
   Contender& first = contender();
-  if (lock_->options.renew && !first.has_prefetch_failed()) prepare_renewal(lock_);
+  if (lock_->options.renew && !first.entry().has_prefetch_failed()) prepare_renewal(lock_);
   return handle_first_server_result(handed_over != nullptr
                                         ? first.accept_hand_over(handed_over->take())
                                         : first.try_acquire(join_policy));
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(
-    Contender::Attempt attempt) {
+    AttemptResult attempt) {
   if (auto* const granted = std::get_if<Granted>(&attempt))
     return Acquired{std::move(*granted), {}};
-  if (auto* const contended = std::get_if<Contender::Contended>(&attempt)) {
+  if (auto* const contended = std::get_if<Contended>(&attempt)) {
     return std::move(*contended);
   }
-  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&attempt))
+  if (const auto* const blocked_by_guard = std::get_if<BlockedByGuard>(&attempt))
     return *blocked_by_guard;
-  if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&attempt)) return *delay;
-  if (auto* const needs_second_server = std::get_if<Contender::NeedsSecondServer>(&attempt)) {
+  if (const auto* const delay = std::get_if<CompactionDelay>(&attempt)) return *delay;
+  if (auto* const needs_second_server = std::get_if<NeedsSecondServer>(&attempt)) {
     first_server_grant_ = std::move(*needs_second_server);
-  } else if (const auto* const redirect = std::get_if<Contender::NeedsOtherServerFirst>(&attempt)) {
+  } else if (const auto* const redirect = std::get_if<NeedsOtherServerFirst>(&attempt)) {
     restart_at_server(redirect->where);
   }
   return std::nullopt;
@@ -151,11 +151,11 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
-    Contender::Attempt attempt) {
+    AttemptResult attempt) {
   // The lease at the first server must still be valid when the second server grants the lock.
   // Otherwise another client may have held the key between the two leases.
   auto* const granted = std::get_if<Granted>(&attempt);
-  if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
+  if (granted != nullptr || std::holds_alternative<SameServer>(attempt)) {
     if (first_server_grant_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();
       return Busy{{}};  // The next attempt starts over at the first server.
@@ -166,7 +166,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
     return acquired;
   }
 
-  const bool is_held_by_other = std::holds_alternative<Contender::Contended>(attempt);
+  const bool is_held_by_other = std::holds_alternative<Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
   if (is_held_by_other && may_wait && !first_server_grant_->is_first_server_obsolete) {
     const auto time_since_first_grant = Clock::now() - first_server_grant_->first.started;
@@ -176,7 +176,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
 
   Server& second_server = *first_server_grant_->other;
   release_at_first_server();
-  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&attempt))
+  if (const auto* const blocked_by_guard = std::get_if<BlockedByGuard>(&attempt))
     return *blocked_by_guard;
   if (!is_held_by_other) {
     // The server list has changed again, so start over with the current list.
@@ -198,7 +198,7 @@ void JointAcquire::restart_at_server(Server* new_server) {
 }
 
 std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
-  return contender_ ? contender_->detach_queue_entry() : std::nullopt;
+  return contender_ ? contender_->entry().detach_queue_entry() : std::nullopt;
 }
 
 /// Takes over the position in the lock's queue in memcached from a thread of this process that has
@@ -206,7 +206,7 @@ std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
 /// this acquire, so it is removed.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.is_usable_for(lock_)) {
-    contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));
+    contender().entry().adopt_queue_entry(std::move(queue_entry.acquisition_id));
   } else {
     schedule_removal(queue_entry.lock, queue_entry.acquisition_id, WasStored::yes);
   }
@@ -220,11 +220,11 @@ void JointAcquire::release_at_first_server() noexcept {
 }
 
 void JointAcquire::dequeue_async() noexcept {
-  if (contender_) contender_->dequeue_async();
+  if (contender_) contender_->entry().dequeue_async();
 }
 
 void JointAcquire::forget() noexcept {
-  if (contender_) contender_->forget();
+  if (contender_) contender_->entry().forget();
   contender_.reset();
   first_server_grant_.reset();
 }

@@ -10,6 +10,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
+#include "../lease/nested_restart_guard.hpp"
 #include "../lease/release_operation.hpp"
 #include "../lease/single_lease.hpp"
 #include "../platform/thread_guards.hpp"
@@ -165,9 +166,9 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
   auto* const single_lease =
       spec().is_majority() ? nullptr : static_cast<SingleLease*>(owner_lease.get());
   const bool needs_stricter_guard =
-      single_lease != nullptr && single_lease->lacks_restart_guard_required_by(spec());
-  const auto admission =
-      needs_stricter_guard ? single_lease->admit(spec()) : Admission{.is_admitted = true};
+      single_lease != nullptr && lacks_restart_guard(*single_lease, spec());
+  const auto admission = needs_stricter_guard ? admit_nested_lock(*single_lease, spec())
+                                              : Admission{.is_admitted = true};
   const bool is_blocked_by_restart = admission && !admission->is_admitted;
 
   // A restart or flush erases all locks, so another client may still believe that it holds this
@@ -202,7 +203,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     return Reentry::none;
   }
 
-  if (needs_stricter_guard) single_lease->enable_reclaim_after_restart();
+  if (needs_stricter_guard) enable_reclaim_after_restart(*single_lease);
   return Reentry::entered;
 }
 

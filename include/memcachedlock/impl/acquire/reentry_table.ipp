@@ -214,7 +214,8 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted_spec, const 
   try {
     if (wanted_spec.options.renew) prepare_renewal(reserved_lease->routed_lock());
     if (reserved_lease->spec().allows_reentry_as(wanted_spec)) {
-      is_resumed = as_single_lease(*reserved_lease).resume(wanted_spec.options.timeout);
+      is_resumed =
+          as_single_lease(*reserved_lease).reservation().resume(wanted_spec.options.timeout);
     } else {
       reserved_lease->remove_now();
     }
@@ -246,7 +247,7 @@ void reserve_for_owner(const OwnerId& owner, const std::shared_ptr<KeyLease>& le
     lease->remove_async();
     return ReentryTable::instance().forget(owner, lease);
   }
-  if (as_single_lease(*lease).reserve(time, std::move(forget))) {
+  if (as_single_lease(*lease).reservation().reserve(time, std::move(forget))) {
     // Another thread of the owner may have acquired the lock meanwhile and replaced this lease in
     // the table. Nobody could then use the reservation, so release it.
     if (ReentryTable::instance().is_unused_and_unregistered(owner, lease)) lease->remove_now();

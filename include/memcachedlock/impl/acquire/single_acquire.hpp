@@ -28,7 +28,7 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Server& server() const override { return joint_acquire_.server(); }
 
   /// Lets a multi-key lock send the first requests for all its keys in one round trip
-  /// (Contender::prefetch()). Returns the Contender that builds this key's request, or null if the
+  /// (prefetch_locks()). Returns the Contender that builds this key's request, or null if the
   /// key must not be included. The first step of this acquire then handles the response.
   [[nodiscard]] Contender* contender_to_prefetch();
   /// Returns the contender if it has a prefetched response that no step has handled yet, or null.
@@ -83,7 +83,7 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Contender::QueueJoinPolicy queue_join_policy() const;
   NextAction back_off(const Contention& contention);
   NextAction pause_for(Clock::duration time);
-  NextAction wait_for_restart_guard(const Contender::BlockedByGuard& blocked_by_guard);
+  NextAction wait_for_restart_guard(const BlockedByGuard& blocked_by_guard);
   [[nodiscard]] bool is_too_late_for_async_attempt() const;
 
   /// Handles the error according to LockOptions::on_unavailable, or rethrows it. Both

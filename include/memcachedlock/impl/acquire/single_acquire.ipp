@@ -220,12 +220,12 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
     warn_if_server_evicts(routed_lock());
     return NextAction::done;
   }
-  if (const auto* const contended = std::get_if<Contender::Contended>(&result))
+  if (const auto* const contended = std::get_if<Contended>(&result))
     return back_off(contended->contention);
 
-  if (const auto* const blocked_by_guard = std::get_if<Contender::BlockedByGuard>(&result))
+  if (const auto* const blocked_by_guard = std::get_if<BlockedByGuard>(&result))
     return wait_for_restart_guard(*blocked_by_guard);
-  if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&result)) {
+  if (const auto* const delay = std::get_if<CompactionDelay>(&result)) {
     const bool delay_ends_before_deadline =
         delay->until < wait().deadline.value_or(Clock::time_point::max());
     return delay_ends_before_deadline ? pause_for(delay->until - Clock::now())
@@ -292,7 +292,7 @@ SingleAcquire::NextAction SingleAcquire::pause_for(Clock::duration time) {
 }
 
 SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
-    const Contender::BlockedByGuard& blocked_by_guard) {
+    const BlockedByGuard& blocked_by_guard) {
   // This acquire must wait because memcached was restarted or flushed. Leave the local queue,
   // because the threads behind this one may have a RestartGuard option that lets them lock sooner.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);

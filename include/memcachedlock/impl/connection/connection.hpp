@@ -9,7 +9,6 @@
 #include <cstdint>
 #include <ctime>
 #include <functional>
-#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -25,13 +24,11 @@
 #include "memcachedlock/servers.hpp"
 #include "server_clock.hpp"
 #include "snapshot.hpp"
+#include "statistics.hpp"
 
 struct memcached_st;
 
 namespace memcachedlock::detail {
-
-/// The response to `stats`, as a map from name to value.
-using Statistics = std::map<std::string, std::string, std::less<>>;
 
 /// The result of a compare-and-swap. `unknown` means that the command was retried because the first
 /// attempt got no response, and the first attempt may have succeeded.

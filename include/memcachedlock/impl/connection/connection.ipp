@@ -7,8 +7,7 @@
 //     add KEY 0 EXPIRY BYTES noreply      with the record as its value
 //     gets KEY ^server
 //
-// compare_and_delete() releases such a key. The rest of this file sets up the connection and
-// translates libmemcached's errors.
+// compare_and_delete() releases such a key. The rest of this file sets up the connection.
 #include "connection.hpp"
 
 #include <fmt/format.h>
@@ -23,22 +22,16 @@
 #include <ctime>
 #include <exception>
 
-#include "../base/text.hpp"
 #include "../net/cork.hpp"
 #include "../net/exit_handlers.hpp"
-#include "../net/probe.hpp"
 #include "../net/socket.hpp"
 #include "../platform/thread_guards.hpp"
+#include "error_codes.hpp"
+#include "tls_framing.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
-
-constexpr const char* check_address_hint = "; check the address and ClientOptions::protocol";
-
-// The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
-// TTL. A `cas` with this expiry deletes the item.
-constexpr std::time_t expiry_in_the_past = 2'592'001;
 
 void set_behavior(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t value) {
   if (const auto code = memcached_behavior_set(handle, behavior, value); memcached_failed(code)) {
@@ -109,75 +102,6 @@ void store_item_in_snapshot(const Connection::Write& write, std::string_view val
 std::uint64_t next_connection_number() {
   static std::atomic<std::uint64_t> number{0};
   return ++number;
-}
-
-Failure auth_failure(const ClientOptions& options) {
-  if (options.sasl_user.empty()) return {Failure::Kind::misconfigured, auth_required_message};
-  if (options.sasl_password.empty())
-    return {Failure::Kind::auth_failed,
-            "rejected the credentials: ClientOptions::sasl_password is empty"};
-  return {
-      Failure::Kind::auth_failed,
-      "rejected the credentials: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
-          malformed_setting_hint("the user", options.sasl_user) +
-          malformed_setting_hint("the password", options.sasl_password)};
-}
-
-/// Translates a libmemcached error other than a timeout into a Failure. `system_errno` is the errno
-/// that libmemcached recorded, and `is_new_connection` means that the connection has had no
-/// response yet.
-Failure failure_of(memcached_return_t code, int system_errno, const ClientOptions& options,
-                   bool is_new_connection) {
-  using Kind = Failure::Kind;
-  constexpr const char* cannot_connect_message =
-      "cannot connect; check the network, and that memcached is running at that address";
-  const Kind kind_if_connection_closed =
-      is_new_connection ? Kind::connection_rejected : Kind::disconnected;
-  if (code == MEMCACHED_SERVER_ERROR && options.best_effort)
-    return {Kind::node_failed,
-            "it responded with SERVER_ERROR; if it is a proxy, check the nodes behind it"};
-  // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
-  if (system_errno == EINPROGRESS) return {Kind::disconnected, cannot_connect_message};
-  if (system_errno != 0)
-    return {system_errno == ECONNRESET || system_errno == EPIPE ? kind_if_connection_closed
-                                                                : Kind::disconnected,
-            explain_errno(system_errno)};
-  const std::string what = memcached_strerror(nullptr, code);
-  switch (code) {
-    case MEMCACHED_ERROR:
-      if (is_new_connection)
-        return {kind_if_connection_closed,
-                "it rejected a command; check its connection limit (-c)"};
-      [[fallthrough]];
-    case MEMCACHED_SERVER_ERROR:
-    case MEMCACHED_SERVER_MEMORY_ALLOCATION_FAILURE:
-      return {Kind::disconnected,
-              fmt::format("it rejected a command ({}); give it more memory (-m)", what)};
-    case MEMCACHED_SERVER_MARKED_DEAD:
-    case MEMCACHED_SERVER_TEMPORARILY_DISABLED:  // an earlier step of this request failed
-    case MEMCACHED_HOST_LOOKUP_FAILURE:
-    case MEMCACHED_FAIL_UNIX_SOCKET:
-      return {Kind::disconnected, cannot_connect_message};
-    case MEMCACHED_UNKNOWN_READ_FAILURE:
-      return {kind_if_connection_closed,
-              "its response cannot be parsed; check memcached and the network"};
-    case MEMCACHED_CONNECTION_FAILURE:
-    case MEMCACHED_FAILURE:  // libmemcached 1.0.18, if the socket closes during a wait
-    case MEMCACHED_ERRNO:
-    case MEMCACHED_WRITE_FAILURE:
-    case MEMCACHED_PARTIAL_READ:
-      return {kind_if_connection_closed,
-              is_new_connection ? cannot_connect_message : connection_closed_message};
-    case MEMCACHED_AUTH_PROBLEM:
-      return {Kind::misconfigured,
-              "offers no SASL mechanism that this host can use: install the Cyrus SASL modules "
-              "(libsasl2-modules) on this host, or change the server's mech_list"};
-    case MEMCACHED_AUTH_FAILURE:
-    case MEMCACHED_AUTH_CONTINUE:
-      return auth_failure(options);
-    default:
-      return {Kind::bad_response, what + check_address_hint};
-  }
 }
 
 class FetchResult {
@@ -394,37 +318,13 @@ void Connection::remove(std::string_view key) {
 
 // TLS, which a TlsRelay adds between libmemcached and the server
 
-/// memcached before 1.6.39 stalls if one TLS record contains both the rest of a value and further
-/// commands. A long request is therefore sent in parts, each of which ends at a TLS record
-/// boundary.
 void Connection::send_in_tls_records(std::span<const Write> batch,
                                      std::span<const std::string_view> keys) {
-  // An upper bound on the protocol overhead of one write, in bytes.
-  constexpr std::size_t command_overhead = 128;
-  auto part_begin = batch.begin();
-  std::size_t part_size = 0;
-  const auto send_part = [&](auto end, TlsRelay::Until until) {
-    const auto keys_for_part = until == TlsRelay::Until::responded ? keys : keys.first(0);
-    send(part_size, until, [&] { send_writes_and_gets({part_begin, end}, keys_for_part); });
-    part_begin = end;
-    part_size = 0;
-  };
-
-  for (auto request = batch.begin(); request != batch.end(); ++request) {
-    if (!modifies_item(*request)) continue;
-    const std::size_t write_size = command_overhead + 2 * request->key.size() +
-                                   request->log_ops.size() + request->value.size();
-    if (part_size > 0 && part_size + write_size > TlsRelay::max_tls_record_size)
-      send_part(request, TlsRelay::Until::sent);
-    part_size += write_size;
-  }
-
-  // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
-  std::size_t size_with_reads = part_size;
-  for (const std::string_view key : keys) size_with_reads += binary_header_size + key.size();
-  if (part_size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
-    send_part(batch.end(), TlsRelay::Until::sent);
-  send_part(batch.end(), TlsRelay::Until::responded);
+  split_into_tls_records(
+      batch, keys, [&](std::span<const Write> part, std::size_t size, TlsRelay::Until until) {
+        const auto keys_for_part = until == TlsRelay::Until::responded ? keys : keys.first(0);
+        send(size, until, [&] { send_writes_and_gets(part, keys_for_part); });
+      });
 }
 
 template <class F>
@@ -610,36 +510,7 @@ ClockReading Connection::read_clock() {
   reading.received_at = Clock::now();
   reading.wall_received_at = std::chrono::system_clock::now();
 
-  const auto numeric_stat = [&](const char* name) {
-    const auto it = stats.find(name);
-    const auto result = it != stats.end() ? parse_number<std::int64_t>(it->second) : std::nullopt;
-    if (!result) {
-      throw Failure(
-          Failure::Kind::bad_response,
-          fmt::format("`stats` does not report time, uptime and pid{}", check_address_hint));
-    }
-    return *result;
-  };
-  const auto version = stats.find("version");
-  if (stats.contains("proxy_conn_requests") ||
-      (version != stats.end() && version->second.find("mcrouter") != std::string::npos)) {
-    throw Failure(
-        Failure::Kind::bad_response,
-        fmt::format("it is a proxy; use the addresses of the memcached servers behind it; {}",
-                    best_effort_advice));
-  }
-
-  reading.time = numeric_stat("time");
-  reading.uptime = numeric_stat("uptime");
-  reading.pid = numeric_stat("pid");
-  reading.has_evicted = stats.contains("evictions") && stats.at("evictions") != "0";
-  if (stats.contains("cmd_flush"))
-    reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
-  if (reading.time - reading.uptime <= expiry_in_the_past) {
-    throw Failure(Failure::Kind::bad_response,
-                  "it was started with its clock in January 1970, so released locks would not be "
-                  "freed; set the clock and restart it");
-  }
+  fill_in_from_statistics(reading, stats);
   incarnation_ = reading.incarnation();
   return reading;
 }
@@ -657,11 +528,7 @@ Statistics Connection::read_settings() try {
 }
 
 std::int64_t Connection::read_last_flush() try {
-  // memcached's setting `oldest` holds the time of the last flush minus 1 s, on a clock that shows
-  // the uptime plus 60 s. Subtracting 59 therefore gives the uptime at the flush.
-  constexpr std::int64_t uptime_offset = 59;
-  const auto oldest = parse_number<std::int64_t>(read_settings()["oldest"]);
-  return std::max(oldest.value_or(0), uptime_offset) - uptime_offset;
+  return last_flush_in(read_settings());
 } catch (const Failure&) {
   return std::numeric_limits<std::int32_t>::max();  // assume that a flush was recent
 }

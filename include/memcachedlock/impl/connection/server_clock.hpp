@@ -16,6 +16,10 @@
 
 namespace memcachedlock::detail {
 
+/// The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
+/// TTL. A `cas` with this expiry deletes the item.
+inline constexpr std::time_t expiry_in_the_past = 2'592'001;
+
 /// What `stats` reports about a server's clock. memcached counts whole seconds since its start and
 /// updates that count once per second, so a reading is up to 2 s old. After a suspension (SIGSTOP
 /// or a paused VM), memcached may serve requests with a clock that lags by the length of the

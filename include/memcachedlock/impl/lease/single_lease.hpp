@@ -1,10 +1,8 @@
 // The lease of a key at one server: either an ordinary lock or one replica of a majority lock.
 #pragma once
 
-#include <atomic>
 #include <chrono>
 #include <exception>
-#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
@@ -13,6 +11,7 @@
 #include "../waiting/handoff.hpp"
 #include "joint_entries.hpp"
 #include "key_lease.hpp"
+#include "reservation.hpp"
 
 namespace memcachedlock::detail {
 
@@ -67,20 +66,12 @@ class SingleLease final : public KeyLease {
   /// Arranges for the lock to be reclaimed after a restart or flush. Must be called after add(),
   /// and once a std::shared_ptr owns the lease.
   void watch_for_restarts() noexcept;
-  /// Returns whether this lease belongs to a ZLock that was acquired without a restart guard,
-  /// although the nested lock `inner` requires one (LockOptions::restart_guard).
-  [[nodiscard]] bool lacks_restart_guard_required_by(const LockSpec& inner) const noexcept;
-  /// Checks whether the nested lock `inner` may reenter this lease. It may not if the server was
-  /// restarted too recently for its LockOptions::restart_guard. If it may, writes the `^granted`
-  /// marker, as an acquire would. If a restart or flush has erased this lock, marks the lease as
-  /// lost and returns nullopt. Throws Unavailable, ServerError.
-  [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
-  /// Allows the lock to be reclaimed after any later restart or flush.
-  void enable_reclaim_after_restart() noexcept;
 
   /// Renews replicas at one server, never shortening a lease. Call this through Extension, which
   /// also evaluates the outcome for each key.
   static void extend(std::span<RenewalCall> calls) noexcept;
+  /// Renews or reserves replicas at one server, without evaluating the outcome.
+  static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
   /// Releases replicas at one server. Call this through ReleaseOperation, which also evaluates the
   /// outcome for each key.
   static void release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept;
@@ -88,14 +79,8 @@ class SingleLease final : public KeyLease {
   /// started.
   [[nodiscard]] bool release_async(ReleaseOptions options) noexcept;
 
-  /// Keeps the lock reserved for its owner for `duration` while no thread holds it. If the owner
-  /// has not resumed the lock by then, `on_expiry` is called in the background. Returns false if
-  /// the lease is or may be lost.
-  bool reserve(std::chrono::milliseconds duration, std::function<void()> on_expiry);
-  /// Turns the reservation into a lease of at least `length`. Returns false if another client holds
-  /// or may hold the lock. Throws Unavailable, ServerError.
-  bool resume(std::chrono::milliseconds length);
-
+  [[nodiscard]] Reservation& reservation() noexcept { return reservation_; }
+  [[nodiscard]] JointEntries& entries() noexcept { return entries_; }
   /// Returns the id of the entry at the server where the key was acquired first.
   [[nodiscard]] const std::string& acquisition_id() const noexcept {
     return entries_.first().held_entry.acquisition_id;
@@ -121,16 +106,7 @@ class SingleLease final : public KeyLease {
   void remove_async() noexcept override;
 
  private:
-  /// Ends a reservation that was not resumed, so that waiters need not wait until it expires.
-  class ReservationTimer final : public Scheduler::Task {
-   public:
-    explicit ReservationTimer(SingleLease& lease) : lease_(lease) {}
-    std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
-    void on_stop() override;
-
-   private:
-    SingleLease& lease_;
-  };
+  friend class Reservation;  // It moves the lease into and out of State::reserved.
 
   [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
     return entries_.last_lease_length();
@@ -138,33 +114,22 @@ class SingleLease final : public KeyLease {
   [[nodiscard]] std::shared_ptr<SingleLease> as_shared_ptr() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().held_entry; }
 
-  static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
   static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
 
   void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
-  static void reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept;
-  static void retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept;
-  [[nodiscard]] bool needs_min_lock_time_reservation() const;
-  void warn_of_unmet_min_lock_time() const noexcept;
   static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);
   void remove_or_hand_over(ReleaseCall& call, Await await) noexcept;
   void conclude_release(ReleaseCall& call);
 
-  void start_reservation_timer(Clock::time_point end) noexcept;
   void stop_background_work() noexcept;
 
   const Cohort cohort_;
   JointEntries entries_;
   // Serializes the owner's operations on the lease.
   Mutex mutex_{Mutex::lease};
-  // Whether the key was released but stays locked until the minimum lock time (`at_least`) ends.
-  // Unlike an ordinary reservation, it cannot be resumed.
-  std::atomic<bool> is_kept_for_min_lock_time_{false};
-  std::function<void()> on_reservation_expiry_ MCL_GUARDED_BY(mutex_);
-  std::atomic<bool> has_reservation_timer_{false};
-  ReservationTimer reservation_timer_{*this};
+  Reservation reservation_{*this};
 };
 
 }  // namespace memcachedlock::detail

@@ -3,9 +3,6 @@
 // release() receives the keys at one server, usually just one. end_lease_locally() ends the lease
 // locally. remove_or_hand_over() then passes the lock to a waiting thread, or has the HeldEntry
 // remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
-//
-// The later sections implement the less common paths, such as the minimum lock time, extensions and
-// reservations.
 #include "single_lease.hpp"
 
 #include <algorithm>
@@ -19,12 +16,10 @@
 #include "../base/text.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
-#include "../server/markers.hpp"
-#include "../server/metadata_store.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "hand_over.hpp"
-#include "retry_task.hpp"
+#include "min_lock_time.hpp"
 
 namespace memcachedlock::detail {
 
@@ -54,8 +49,7 @@ void SingleLease::start_renewal() {
 void SingleLease::stop_background_work() noexcept {
   entries_.stop_renewal();
   stop_watchdog();
-  if (has_reservation_timer_.exchange(false))
-    routed_lock().server().renewal_scheduler().cancel({as_shared_ptr(), &reservation_timer_});
+  reservation_.stop_timer();
 }
 
 // Release
@@ -100,7 +94,7 @@ void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
                                         held, must_reserve ? State::reserved : State::ended);
   call.had_first_lease_expired = renewal_policy().is_provisional() && Clock::now() >= valid_until();
   call.should_stay_reserved = call.was_held && must_reserve;
-  is_kept_for_min_lock_time_.store(call.should_stay_reserved);
+  reservation_.is_for_min_lock_time.store(call.should_stay_reserved);
 
   if (call.was_held) {
     first_entry().note_hold();
@@ -147,9 +141,9 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   const bool may_be_reserved =
       call.outcome == Release::unavailable && Clock::now() < at_least_end();
   if (call.should_stay_reserved && (call.outcome == Release::released || may_be_reserved)) {
-    start_reservation_timer(at_least_end());
+    reservation_.start_timer(at_least_end());
   } else {
-    is_kept_for_min_lock_time_.store(false);
+    reservation_.is_for_min_lock_time.store(false);
     state_.store(State::ended);
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
@@ -273,147 +267,6 @@ void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) n
   });
 }
 
-// Restart protection for a nested lock (PROTOCOL.md, "Rules of restarts")
-
-bool SingleLease::lacks_restart_guard_required_by(const LockSpec& inner) const noexcept {
-  return spec().type == LockType::zlock &&
-         spec().cluster->coordination().effective_guard(inner.options.restart_guard) !=
-             RestartGuard::off &&
-         !entries_.first().held_entry.may_reclaim.load();
-}
-
-std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
-  // This lease has had no RestartWatch so far, so a restart or flush may have erased its entry
-  // unnoticed. If the lease is only moments old, there is still time to reclaim it. For an older
-  // lease it may be too late, so verify that the server's metadata id, which changes with each
-  // restart or flush, is the same as at the acquire.
-  constexpr milliseconds max_age_without_restart_check{300};
-  const bool may_have_missed_restart =
-      Clock::now() - renewal_policy().since() > max_age_without_restart_check;
-
-  Admission admission{.is_admitted = true};
-  entries_.for_each([&](RenewedEntry& renewed_entry) {
-    if (!admission.is_admitted || was_lost()) return;
-    Server& server = renewed_entry.held_entry.lock.server();
-    const Key& key = spec().key;
-    if (may_have_missed_restart &&
-        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata_id())
-      return mark_lost();
-
-    admission = spec().cluster->coordination().prepare(server, key, inner.options.timeout,
-                                                       inner.options.restart_guard);
-    if (admission.is_admitted && !write_granted_marker(server, key.text(), admission)) mark_lost();
-  });
-  return was_lost() ? std::nullopt : std::optional(admission);
-}
-
-void SingleLease::enable_reclaim_after_restart() noexcept {
-  // Set `may_reclaim` on the first entry even if the key has since moved to another server, because
-  // entries that are added later copy the flag from the first.
-  first_entry().may_reclaim.store(true);
-  entries_.for_each(
-      [](RenewedEntry& renewed_entry) { renewed_entry.held_entry.may_reclaim.store(true); });
-  watch_for_restarts();
-}
-
-// Minimum lock time
-
-/// Reserves the keys for the remainder of LockOptions::at_least, plus up to one second to allow for
-/// a slow response. The ReservationTimer removes each entry on time, so the extra second delays
-/// other clients only if this process exits first.
-void SingleLease::reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept {
-  const auto mark_unavailable = [](ReleaseCall& call, const std::exception& error) {
-    call.outcome = Release::unavailable;
-    call.error = text_or_out_of_memory([&] { return error.what(); });
-  };
-  std::vector<RenewalCall> renewals;
-  for (std::size_t index = 0; index < calls.size(); ++index) {
-    if (!calls[index].should_stay_reserved) continue;
-    const SingleLease& lease = *calls[index].replica;
-    const auto remaining = std::max(
-        std::chrono::ceil<milliseconds>(lease.at_least_end() - Clock::now()), milliseconds(0));
-    try {
-      RenewalCall& renewal = renewals.emplace_back();
-      renewal.replica = calls[index].replica;
-      renewal.key_index = index;
-      renewal.length = std::min<milliseconds>(
-          remaining + std::chrono::seconds(1),
-          std::max(lease.renewal_policy().length(), lease.spec().options.at_least));
-    } catch (const std::bad_alloc& error) {
-      mark_unavailable(calls[index], error);
-    }
-  }
-  if (renewals.empty()) return;
-
-  const auto reservation_began_at = Clock::now();
-  renew(renewals, RenewalKind::reservation);
-  for (const RenewalCall& renewal : renewals) {
-    try {
-      if (renewal.error) std::rethrow_exception(renewal.error);
-      // If the response took longer than the reservation lasts, a missing entry does not prove that
-      // the lock was lost, because the reservation may simply have expired.
-      if (!renewal.was_renewed && Clock::now() - reservation_began_at >= renewal.length)
-        throw Unavailable("no response within the minimum lock time");
-      calls[renewal.key_index].outcome = renewal.was_renewed ? Release::released : Release::lost;
-    } catch (const std::exception& error) {
-      mark_unavailable(calls[renewal.key_index], error);
-    }
-  }
-}
-
-/// Returns whether the key must stay locked for the minimum lock time (LockOptions::at_least), but
-/// its entry in memcached would expire before then.
-bool SingleLease::needs_min_lock_time_reservation() const {
-  return is_kept_for_min_lock_time_.load() && state() == State::reserved &&
-         valid_until() < at_least_end();
-}
-
-/// If the request that reserves a key for its minimum lock time got no response, retries it in the
-/// background until the key's lease expires.
-void SingleLease::retry_failed_reservations(std::span<const ReleaseCall> calls) noexcept {
-  const auto has_reservation_failed = [](const ReleaseCall& call) {
-    return call.outcome == Release::unavailable && call.replica->needs_min_lock_time_reservation();
-  };
-  try {
-    std::vector<ReleaseCall> failed_calls;
-    std::ranges::copy_if(calls, std::back_inserter(failed_calls), has_reservation_failed);
-    if (failed_calls.empty()) return;
-
-    Server& server = calls.front().replica->routed_lock().server();
-    const auto task = std::make_shared<RetryTask>(
-        server.address(),
-        [pending = std::move(failed_calls)](bool is_within_exit_deadline) mutable {
-          const EventBuffer buffer;
-          std::erase_if(pending, [](const ReleaseCall& call) {
-            return !call.replica->needs_min_lock_time_reservation();
-          });
-          for (ReleaseCall& call : pending)
-            call.should_stay_reserved =
-                is_within_exit_deadline && Clock::now() < call.replica->valid_until();
-          reserve_for_min_lock_time(pending);
-          std::erase_if(pending, [](const ReleaseCall& call) {
-            if (call.should_stay_reserved && call.outcome == Release::unavailable) return false;
-            if (call.outcome != Release::released) call.replica->warn_of_unmet_min_lock_time();
-            return true;
-          });
-          return pending.empty();
-        });
-    task->schedule_on(server.acquire_scheduler());
-  } catch (const std::exception&) {  // Out of threads or memory.
-    for (const ReleaseCall& call : calls) {
-      if (has_reservation_failed(call)) call.replica->warn_of_unmet_min_lock_time();
-    }
-  }
-}
-
-void SingleLease::warn_of_unmet_min_lock_time() const noexcept {
-  routed_lock().warn(
-      WarningKind::early_end,
-      "{} did not confirm the minimum lock time of \"{}\", so the key may become free "
-      "when its lease expires, and the job may run again",
-      routed_lock().server().name(), spec().key.text());
-}
-
 // Extension
 
 void SingleLease::extend(std::span<RenewalCall> calls) noexcept {
@@ -487,122 +340,6 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   for (std::size_t index = 0; index < calls.size(); ++index) {
     calls[index].was_renewed = renewals[index].outcome == RenewalOutcome::done;
   }
-}
-
-// Reservation
-
-bool SingleLease::reserve(milliseconds duration, std::function<void()> on_expiry) {
-  const EventBuffer buffer;
-  bool is_reserved = false;
-  {
-    const MutexLock lock(mutex_);
-    // Change the state before sending the request, so that no renewal starts in the meantime.
-    State held = State::held;
-    const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
-    entries_.stop_renewal();
-    try {
-      const auto breaker_scope = spec().breaker_scope();
-      routed_lock().throw_if_skipped();
-      // Raise the lease's full duration to the reservation's, so that the renewal stores it in the
-      // server metadata. A server list change waits only for the longest duration stored there, and
-      // could otherwise finish during the reservation.
-      renewal_policy().lengthen(duration);
-      is_reserved = was_held && entries_.renew(duration, RenewalKind::reservation);
-    } catch (const std::exception&) {
-      // The reservation may not have been stored, so treat it as failed.
-    }
-    if (is_reserved) {
-      // Set up the timer under the mutex, because another thread of the owner may call resume() at
-      // once.
-      assert(state() == State::reserved || state() == State::ended);
-      on_reservation_expiry_ = std::move(on_expiry);
-      stop_background_work();
-      start_reservation_timer(valid_until());
-    } else {
-      if (was_held) state_.store(State::lost);
-      // Free the key now, so that waiters need not wait for the lease to expire.
-      entries_.remove_all_async();
-    }
-  }
-
-  if (is_reserved) {
-    notify(routed_lock(), {.kind = EventKind::reserved, .duration = duration});
-  } else if (state() == State::lost) {
-    // The state is `ended` instead if another thread of the owner has removed the entry.
-    announce_loss();
-  }
-  return is_reserved;
-}
-
-bool SingleLease::resume(milliseconds length) {
-  const EventBuffer buffer;
-  {
-    const MutexLock lock(mutex_);
-    if (state() != State::reserved || is_kept_for_min_lock_time_.load() || is_inherited())
-      return false;
-    const auto now = Clock::now();
-    const bool is_resumed = now < valid_until() && entries_.renew(length, RenewalKind::lease);
-    // mark_lost() has no effect on a reserved lease, so setting the state below cannot overwrite a
-    // loss.
-    assert(state() != State::lost);
-    state_.store(is_resumed ? State::held : State::ended);
-    if (!is_resumed) {
-      // The reservation timer does nothing once the state is `ended`, so remove the entries here.
-      entries_.remove_all_async();
-      return false;
-    }
-  }
-  resume_watchdog();
-  restart_max_hold();
-  return true;
-}
-
-void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
-  try {
-    has_reservation_timer_.store(true);
-    routed_lock().server().renewal_scheduler().schedule({as_shared_ptr(), &reservation_timer_},
-                                                        Scheduler::Times::at(end));
-  } catch (const std::exception&) {
-    // Without a timer thread, the reservation simply expires in memcached.
-  }
-}
-
-std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds /*limit*/) {
-  if (lease_.state() != State::reserved) return std::nullopt;
-  const EventBuffer buffer;
-  std::function<void()> on_expiry;
-  {
-    const MutexLock lock(lease_.mutex_);
-    const auto end =
-        lease_.is_kept_for_min_lock_time_.load() ? lease_.at_least_end() : lease_.valid_until();
-    State reserved = State::reserved;
-    if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
-    if (!lease_.state_.compare_exchange_strong(reserved, State::ended)) return std::nullopt;
-    on_expiry = std::move(lease_.on_reservation_expiry_);
-    lease_.entries_.remove_all_async();
-  }
-  try {
-    if (on_expiry) on_expiry();
-  } catch (const std::exception&) {
-    // Out of memory. The owner finds out later that the reservation has ended.
-  }
-  return std::nullopt;
-}
-
-/// Removes an owner's reservation at process exit, but leaves a key that must stay locked for its
-/// minimum lock time (`at_least`). Uses try_lock(), because the function that called exit() may
-/// hold the mutex.
-void SingleLease::ReservationTimer::on_stop() {
-  if (lease_.is_kept_for_min_lock_time_.load() || lease_.is_inherited() ||
-      !lease_.mutex_.try_lock())
-    return;
-  State reserved = State::reserved;
-  const bool did_end_reservation = lease_.state_.compare_exchange_strong(reserved, State::ended);
-  lease_.mutex_.unlock();
-  if (!did_end_reservation) return;
-  lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
-    remove_entry_at_exit(renewed_entry.held_entry.lock, renewed_entry.held_entry.acquisition_id);
-  });
 }
 
 }  // namespace memcachedlock::detail

@@ -90,12 +90,16 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
     if (!limit) raise_would_deadlock(blocking_lock);
     return blocking_lock;
   };
+  std::optional<DeferredOutcomes> outcomes;
   std::optional<Turns> turns;
-  if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_reentry())
+  if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_reentry()) {
+    outcomes.emplace(driver.wait());
     turns.emplace(*keys, new_hold.hold(), driver);
+    turns->wait_behind_earlier_calls();
+  }
   for (;;) {
     SetAcquire acquire(*keys, new_hold.hold(), driver.wait());
-    if (turns) acquire.use_turns(*turns);
+    if (turns) acquire.use_turns(*turns, *outcomes);
 
     // Deadlock detection breaks a wait cycle by letting this call run without the lock, so it
     // applies only to fail-open locks. It is unnecessary if the wait has a timeout, which ends the
@@ -108,9 +112,13 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
 
-    if (turns && !turns->wait_for_turns_if_needed()) {
-      new_hold.hold().prepare(keys->specs.size());
-      continue;
+    if (turns) {
+      // After a cancellation, acquiring the keys again throws Cancelled.
+      if (turns->wait_for_turns_if_needed() != Turns::Result::proceed) {
+        new_hold.hold().prepare(keys->specs.size());
+        continue;
+      }
+      outcomes->report_unlocked_run();
     }
 
     // Threads that share this lock object must exclude each other even if one of them continued

@@ -13,6 +13,7 @@
 #include "../lease/extension.hpp"
 #include "../lease/release_operation.hpp"
 #include "../majority/majority_acquire.hpp"
+#include "deferred_outcomes.hpp"
 #include "lock_hold.hpp"
 #include "turns.hpp"
 
@@ -38,7 +39,10 @@ class SetAcquire final : public Operation {
   void enable_deadlock_detection() noexcept { should_detect_deadlocks_ = true; }
   /// Reports each step of each key's acquire to `turns`, which makes this process's calls run one
   /// at a time during an outage. Call it only before the first step.
-  void use_turns(Turns& turns) noexcept { turns_ = &turns; }
+  void use_turns(Turns& turns, DeferredOutcomes& outcomes) noexcept {
+    turns_ = &turns;
+    deferred_outcomes_ = &outcomes;
+  }
 
   std::optional<NextStep> step(bool cancelled) override;
   void abandon() noexcept override;
@@ -100,6 +104,7 @@ class SetAcquire final : public Operation {
   std::size_t current_key_index_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
+  DeferredOutcomes* deferred_outcomes_ = nullptr;  // Set together with `turns_`.
   std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> prefetch_batches_;

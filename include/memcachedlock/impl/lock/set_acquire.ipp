@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "../entry/prefetch.hpp"
 #include "../platform/thread_guards.hpp"
 #include "memcachedlock/error.hpp"
 #include "pending.hpp"
@@ -135,7 +136,7 @@ std::optional<NextStep> SetAcquire::prefetch() {
     // If one request gets no response, the remaining ones fail without being sent.
     const FailFastScope scope(key_acquires_started_at_);
     const unsigned generation = process_generation();
-    const bool has_response = Contender::prefetch(*server_, prefetch_batches_.front().second);
+    const bool has_response = prefetch_locks(*server_, prefetch_batches_.front().second);
     prefetch_batches_.erase(prefetch_batches_.begin());
     const bool will_acquire_fail =
         !has_response && keys_.first().options.on_unavailable != OnUnavailable::proceed;
@@ -149,8 +150,9 @@ std::optional<NextStep> SetAcquire::prefetch() {
 std::optional<NextStep> SetAcquire::step_current_key(bool cancelled) {
   if (is_waiting_for_current_key_ && Clock::now() >= next_extension_at_) return begin_extension();
   KeyAcquire& acquire = *key_states_[current_key_index_].acquire;
-  if (turns_ != nullptr && !is_waiting_for_current_key_)
-    turns_->before_acquire(current_key_index_, acquire);
+  if (turns_ != nullptr && turns_->first_needed_at() && !is_waiting_for_current_key_)
+    deferred_outcomes_->backdate(acquire, keys_.specs[current_key_index_],
+                                 *turns_->first_needed_at());
   std::optional<NextStep> next_step;
   {
     // Keys that were not part of the initial batch send their requests one by one. If the server is
@@ -338,7 +340,7 @@ Server* SetAcquire::release_prefetched(std::size_t key_index, Server& target_ser
   }
   const NoCancellation no_cancellation;
   for_each_chunk(granted_contenders, Server::max_locks_per_request,
-                 [&](const auto part) { Contender::release_prefetched(target_server, part); });
+                 [&](const auto part) { release_prefetched_locks(target_server, part); });
   return next_server;
 } catch (const std::bad_alloc&) {
   // Out of memory. The destructor of each key's acquire releases its key in the background instead.

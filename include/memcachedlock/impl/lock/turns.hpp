@@ -5,7 +5,6 @@
 
 #include <cstddef>
 #include <optional>
-#include <vector>
 
 #include "../acquire/thread_driver.hpp"
 #include "lock_hold.hpp"
@@ -13,32 +12,22 @@
 namespace memcachedlock::detail {
 
 /// Makes one exclusive call of a fail-open lock take turns with the other calls of this process
-/// while memcached is unavailable, in FIFO order. Also tells the observer which keys the call did
-/// not lock. The call must already be registered with join_pending_calls(). The inline checks keep
-/// the fast path (no outage) cheap.
+/// while memcached is unavailable, in FIFO order. The call must already be registered with
+/// join_pending_calls(). The inline checks keep the fast path (no outage) cheap.
 class Turns {
  public:
-  /// May block. If earlier calls are still taking turns because of an outage, this call waits
-  /// behind them, because it would overtake them if it acquired the lock from memcached right away.
-  Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver)
-      : keys_(keys), hold_(hold), driver_(driver) {
-    driver.wait().deferred = &unreported_outcomes_;
-    for (const auto& call : hold.pending_calls) {
-      if (!call->arrived_while_others_took_turns()) continue;
-      wait_behind_earlier_calls();
-      break;
-    }
-  }
-  ~Turns() {
-    driver_.wait().deferred = nullptr;
-    if (!unreported_outcomes_.empty()) report_outcomes(EventKind::given_up);
-  }
-  Turns(const Turns&) = delete;
-  Turns& operator=(const Turns&) = delete;
+  enum class Result { proceed, server_may_have_recovered, cancelled };
 
-  /// Call this before the first step of the acquire of the key with the given index.
-  void before_acquire(std::size_t index, KeyAcquire& acquire) {
-    if (turn_first_needed_at_) backdate_acquire_start(index, acquire);
+  Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver) noexcept
+      : keys_(keys), hold_(hold), driver_(driver) {}
+
+  /// Call this before acquiring. If earlier calls are still taking turns because of an outage,
+  /// waits behind them, because this call would overtake them if it acquired the lock from
+  /// memcached right away.
+  void wait_behind_earlier_calls() {
+    for (const auto& call : hold_.pending_calls) {
+      if (call->arrived_while_others_took_turns()) return wait_for_turns_of_earlier_calls();
+    }
   }
   /// Call this after each step of a key's acquire. `next_step` is what the step returned, and is
   /// nullopt if the acquire has finished.
@@ -51,31 +40,30 @@ class Turns {
     }
   }
   /// For each key that could not be locked in memcached, waits for this call's turn to run without
-  /// the lock. Returns false if the call must acquire its keys again, because memcached may have
-  /// recovered or the wait was canceled.
-  [[nodiscard]] bool wait_for_turns_if_needed() {
-    return !turn_first_needed_at_ || wait_for_all_turns();
+  /// the lock.
+  [[nodiscard]] Result wait_for_turns_if_needed() {
+    return turn_first_needed_at_ ? wait_for_all_turns() : Result::proceed;
+  }
+  /// Returns when an outage first required this call to take a turn, if it has.
+  [[nodiscard]] std::optional<Clock::time_point> first_needed_at() const noexcept {
+    return turn_first_needed_at_;
   }
 
  private:
   enum class TurnWaitResult { did_not_wait, waited, cancelled };
 
-  void wait_behind_earlier_calls();
-  void backdate_acquire_start(std::size_t index, KeyAcquire& acquire);
+  void wait_for_turns_of_earlier_calls();
   void take_turn_if_free(std::size_t index);
   void end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next_step) const;
-  [[nodiscard]] bool wait_for_all_turns();
+  [[nodiscard]] Result wait_for_all_turns();
   [[nodiscard]] bool needs_turn(std::size_t index) const;
   /// Takes the key's turn (the right to run without the lock during an outage) if the call needs
   /// it. If another call has the turn, waits until `wait_deadline` at the latest.
   TurnWaitResult wait_for_turn(std::size_t index, Clock::time_point wait_deadline);
-  void report_outcomes(EventKind kind) noexcept;
 
   const LockKeys& keys_;
   const LockHold& hold_;
   ThreadDriver& driver_;
-  std::vector<DeferredOutcome> unreported_outcomes_;
-  // When an outage first required this call to take a turn. Empty if it has not needed one.
   std::optional<Clock::time_point> turn_first_needed_at_;
   bool may_retry_acquire_ = true;
 };

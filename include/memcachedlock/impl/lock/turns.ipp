@@ -6,8 +6,6 @@
 #include <utility>
 
 #include "../acquire/key_acquire.hpp"
-#include "../platform/thread_guards.hpp"
-#include "../waiting/wait_warnings.hpp"
 
 namespace memcachedlock::detail {
 
@@ -75,7 +73,7 @@ class TurnWait final : public Operation {
 
 }  // namespace
 
-void Turns::wait_behind_earlier_calls() {
+void Turns::wait_for_turns_of_earlier_calls() {
   // A call with a timeout skips this wait, because the delay could make its acquire fail: another
   // process may take the lock in the meantime, or the time left may become shorter than the network
   // timeout.
@@ -89,20 +87,6 @@ void Turns::wait_behind_earlier_calls() {
     // If the wait is canceled, just return. The acquire that follows throws Cancelled.
     if (wait_for_turn(index, Clock::time_point::max()) == TurnWaitResult::cancelled) return;
   }
-}
-
-/// Moves the start time of `acquire` back, so that the wait times that it reports to the observer
-/// include the time spent behind other calls during an outage, and any earlier attempt to acquire
-/// the same key.
-void Turns::backdate_acquire_start(std::size_t index, KeyAcquire& acquire) {
-  const auto is_same_key = [&](const auto& outcome) {
-    return outcome.lock.spec() == keys_.specs[index];
-  };
-  const auto earlier_outcome = std::ranges::find_if(unreported_outcomes_, is_same_key);
-  if (earlier_outcome == unreported_outcomes_.end())
-    return acquire.resume(*turn_first_needed_at_, /*is_contended=*/false);
-  acquire.resume(earlier_outcome->started, earlier_outcome->is_contended);
-  unreported_outcomes_.erase(earlier_outcome);
 }
 
 /// Takes the key's turn (the right to run without the lock) if no other call has it. This must
@@ -126,26 +110,24 @@ void Turns::end_unneeded_turns(std::size_t index, const std::optional<NextStep>&
   }
 }
 
-bool Turns::wait_for_all_turns() {
+Turns::Result Turns::wait_for_all_turns() {
   bool server_may_have_recovered = false;
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {
     const auto wait_deadline =
         turn_wait_deadline(hold_, hold_.pending_calls[index]->deadline(), *turn_first_needed_at_);
     const TurnWaitResult result = wait_for_turn(index, wait_deadline);
-    // After a cancellation, the caller acquires the keys again, which throws Cancelled.
-    if (result == TurnWaitResult::cancelled) return false;
+    if (result == TurnWaitResult::cancelled) return Result::cancelled;
     server_may_have_recovered |=
         result == TurnWaitResult::waited && !is_known_to_be_down(RoutedLock(keys_.specs[index]));
   }
 
-  // If the server may have recovered, return false so that the keys are acquired again. A call with
+  // If the server may have recovered, the keys are acquired again. A call with
   // a timeout does not retry, because another wait could make it fail. Other calls retry only once,
   // because a server can be reachable and still keep failing for this key.
   if (server_may_have_recovered && !driver_.wait().deadline &&
       std::exchange(may_retry_acquire_, false))
-    return false;
-  report_outcomes(EventKind::proceeded_unlocked);
-  return true;
+    return Result::server_may_have_recovered;
+  return Result::proceed;
 }
 
 /// Returns whether the call must wait for its turn on this key. It need not if it has the lock, or
@@ -171,22 +153,6 @@ Turns::TurnWaitResult Turns::wait_for_turn(std::size_t index, Clock::time_point 
   } catch (const std::bad_alloc&) {
     // Continuing without the turn is safe, because mutual exclusion does not depend on turns.
     return TurnWaitResult::did_not_wait;
-  }
-}
-
-void Turns::report_outcomes(EventKind kind) noexcept {
-  const NoCancellation no_cancellation;
-  const bool runs_unlocked = kind == EventKind::proceeded_unlocked;
-  for (const auto& [lock, started, is_contended, error] : std::exchange(unreported_outcomes_, {})) {
-    try {
-      std::rethrow_exception(error);
-    } catch (const Error& cause) {
-      if (runs_unlocked) warn_of_unlocked_run(lock, cause);
-      Event event = make_outcome_event(kind, started, is_contended);
-      event.detail = cause.what();
-      if (!runs_unlocked) event.give_up = GiveUp::unavailable;
-      lock.notify(event);
-    }
   }
 }
 

@@ -1,0 +1,23 @@
+// Interprets a server's responses to `stats` and `stats settings`.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+
+#include "server_clock.hpp"
+
+namespace memcachedlock::detail {
+
+/// The response to `stats`, as a map from name to value.
+using Statistics = std::map<std::string, std::string, std::less<>>;
+
+/// Sets the fields of `reading` that the server reports. Throws Failure if the server is a proxy or
+/// its clock is unusable.
+void fill_in_from_statistics(ClockReading& reading, const Statistics& stats);
+
+/// Returns the server's uptime in seconds at its last flush, or 0 if `settings` shows no flush.
+[[nodiscard]] std::int64_t last_flush_in(Statistics settings);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,53 @@
+#include "statistics.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "../base/text.hpp"
+#include "error_codes.hpp"
+
+namespace memcachedlock::detail {
+
+void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
+  const auto numeric_stat = [&](const char* name) {
+    const auto it = stats.find(name);
+    const auto result = it != stats.end() ? parse_number<std::int64_t>(it->second) : std::nullopt;
+    if (!result) {
+      throw Failure(
+          Failure::Kind::bad_response,
+          fmt::format("`stats` does not report time, uptime and pid{}", check_address_hint));
+    }
+    return *result;
+  };
+  const auto version = stats.find("version");
+  if (stats.contains("proxy_conn_requests") ||
+      (version != stats.end() && version->second.find("mcrouter") != std::string::npos)) {
+    throw Failure(
+        Failure::Kind::bad_response,
+        fmt::format("it is a proxy; use the addresses of the memcached servers behind it; {}",
+                    best_effort_advice));
+  }
+
+  reading.time = numeric_stat("time");
+  reading.uptime = numeric_stat("uptime");
+  reading.pid = numeric_stat("pid");
+  reading.has_evicted = stats.contains("evictions") && stats.at("evictions") != "0";
+  if (stats.contains("cmd_flush"))
+    reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
+  if (reading.time - reading.uptime <= expiry_in_the_past) {
+    throw Failure(Failure::Kind::bad_response,
+                  "it was started with its clock in January 1970, so released locks would not be "
+                  "freed; set the clock and restart it");
+  }
+}
+
+std::int64_t last_flush_in(Statistics settings) {
+  // memcached's setting `oldest` holds the time of the last flush minus 1 s, on a clock that shows
+  // the uptime plus 60 s. Subtracting 59 therefore gives the uptime at the flush.
+  constexpr std::int64_t uptime_offset = 59;
+  const auto oldest = parse_number<std::int64_t>(settings["oldest"]);
+  return std::max(oldest.value_or(0), uptime_offset) - uptime_offset;
+}
+
+}  // namespace memcachedlock::detail

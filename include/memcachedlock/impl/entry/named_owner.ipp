@@ -1,0 +1,61 @@
+#include "named_owner.hpp"
+
+#include <fmt/format.h>
+
+#include <span>
+#include <utility>
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// Proposes a fencing token for a named owner. All processes that share the owner use the first
+/// token that any of them writes (PROTOCOL.md, "Rules of fencing tokens").
+std::optional<Response> propose_fencing_token(EntryWriter& writer, const HomeServers& home_servers,
+                                              const Snapshot& snapshot) {
+  if (!snapshot.was_metadata_requested) return writer.read_with_metadata();
+  const RoutedLock& lock = writer.lock_request().lock;
+  const Admission admission = lock.admit(snapshot, RestartGuard::off);
+  if (admission.cache_generation.incarnation != snapshot.incarnation) {
+    throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
+                                  lock.server().name()),
+                      lock->key.text(), lock.server().name());
+  }
+
+  // If the lock must be held at another server too, the fencing token comes from there.
+  const auto& versioned_metadata = snapshot.metadata;
+  if (versioned_metadata && (home_servers.needs_other_server(*versioned_metadata) ||
+                             home_servers.is_server_pair_outdated(*versioned_metadata)))
+    return std::nullopt;
+
+  std::string log_op;
+  append_fence_op(log_op, writer.acquisition_id(),
+                  home_servers.inherited_token_or(
+                      {home_servers.fencing_epoch(admission), snapshot.lock->cas.id}));
+  return writer.append(std::move(log_op));
+}
+
+}  // namespace
+
+std::optional<Response> finish_named_owner_acquire(EntryWriter& writer,
+                                                   const HomeServers& home_servers,
+                                                   const Record& record, const Snapshot& snapshot) {
+  const Entry& our_entry = *record.find(writer.acquisition_id());
+  // A fencing token needs the epoch of a cache generation.
+  if (!our_entry.fence && CacheGeneration::of(snapshot).is_known())
+    return propose_fencing_token(writer, home_servers, snapshot);
+
+  // A reservation keeps the lock for an owner that is not using it. The owner holds the lock again
+  // now, so remove its reservations.
+  std::string log_ops;
+  for (const Entry& holder : std::span(record.entries).first(record.holders())) {
+    const bool has_same_owner =
+        holder.owner() == our_entry.owner() && holder.capacity == our_entry.capacity;
+    if (holder.reserved && has_same_owner)
+      append_removal_op(log_ops, holder.acquisition_id, holder.count);
+  }
+  if (log_ops.empty()) return std::nullopt;
+  return writer.append(std::move(log_ops));
+}
+
+}  // namespace memcachedlock::detail

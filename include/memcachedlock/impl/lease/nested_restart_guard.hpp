@@ -1,0 +1,22 @@
+// Applies the restart guard of a nested lock to an enclosing lease that was acquired without one
+// (PROTOCOL.md, "Rules of restarts").
+#pragma once
+
+#include <optional>
+
+#include "single_lease.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns whether `lease` belongs to a ZLock that was acquired without a restart guard,
+/// although the nested lock `inner` requires one (LockOptions::restart_guard).
+[[nodiscard]] bool lacks_restart_guard(SingleLease& lease, const LockSpec& inner) noexcept;
+/// Checks whether the nested lock `inner` may reenter `lease`. It may not if the server was
+/// restarted too recently for its LockOptions::restart_guard. If it may, writes the `^granted`
+/// marker, as an acquire would. If a restart or flush has erased this lock, marks the lease as
+/// lost and returns nullopt. Throws Unavailable, ServerError.
+[[nodiscard]] std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& inner);
+/// Allows the lock to be reclaimed after any later restart or flush.
+void enable_reclaim_after_restart(SingleLease& lease) noexcept;
+
+}  // namespace memcachedlock::detail

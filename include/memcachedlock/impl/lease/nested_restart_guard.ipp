@@ -1,0 +1,50 @@
+#include "nested_restart_guard.hpp"
+
+#include "../server/markers.hpp"
+#include "../server/metadata_store.hpp"
+
+namespace memcachedlock::detail {
+
+bool lacks_restart_guard(SingleLease& lease, const LockSpec& inner) noexcept {
+  return lease.spec().type == LockType::zlock &&
+         lease.spec().cluster->coordination().effective_guard(inner.options.restart_guard) !=
+             RestartGuard::off &&
+         !lease.entries().first().held_entry.may_reclaim.load();
+}
+
+std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& inner) {
+  // This lease has had no RestartWatch so far, so a restart or flush may have erased its entry
+  // unnoticed. If the lease is only moments old, there is still time to reclaim it. For an older
+  // lease it may be too late, so verify that the server's metadata id, which changes with each
+  // restart or flush, is the same as at the acquire.
+  constexpr std::chrono::milliseconds max_age_without_restart_check{300};
+  const bool may_have_missed_restart =
+      Clock::now() - lease.renewal_policy().since() > max_age_without_restart_check;
+
+  Admission admission{.is_admitted = true};
+  lease.entries().for_each([&](RenewedEntry& renewed_entry) {
+    if (!admission.is_admitted || lease.was_lost()) return;
+    Server& server = renewed_entry.held_entry.lock.server();
+    const Key& key = lease.spec().key;
+    if (may_have_missed_restart &&
+        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata_id())
+      return lease.mark_lost();
+
+    admission = lease.spec().cluster->coordination().prepare(server, key, inner.options.timeout,
+                                                             inner.options.restart_guard);
+    if (admission.is_admitted && !write_granted_marker(server, key.text(), admission))
+      lease.mark_lost();
+  });
+  return lease.was_lost() ? std::nullopt : std::optional(admission);
+}
+
+void enable_reclaim_after_restart(SingleLease& lease) noexcept {
+  // Set `may_reclaim` on the first entry even if the key has since moved to another server, because
+  // entries that are added later copy the flag from the first.
+  lease.entries().first().held_entry.may_reclaim.store(true);
+  lease.entries().for_each(
+      [](RenewedEntry& renewed_entry) { renewed_entry.held_entry.may_reclaim.store(true); });
+  lease.watch_for_restarts();
+}
+
+}  // namespace memcachedlock::detail

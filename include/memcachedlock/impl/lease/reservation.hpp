@@ -1,0 +1,45 @@
+// Keeps a key locked while no thread holds it, until its owner resumes it or the time is up.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <functional>
+#include <optional>
+
+#include "../platform/scheduler.hpp"
+
+namespace memcachedlock::detail {
+
+class SingleLease;
+
+/// The reserved state of one SingleLease. Its timer removes a reservation that was not resumed, so
+/// that waiters need not wait until it expires. Thread-safe.
+class Reservation final : public Scheduler::Task {
+ public:
+  explicit Reservation(SingleLease& lease) : lease_(lease) {}
+
+  /// Keeps the lock reserved for its owner for `duration` while no thread holds it. If the owner
+  /// has not resumed the lock by then, `on_expiry` is called in the background. Returns false if
+  /// the lease is or may be lost.
+  bool reserve(std::chrono::milliseconds duration, std::function<void()> on_expiry);
+  /// Turns the reservation into a lease of at least `length`. Returns false if another client holds
+  /// or may hold the lock. Throws Unavailable, ServerError.
+  bool resume(std::chrono::milliseconds length);
+
+  void start_timer(Clock::time_point end) noexcept;
+  void stop_timer() noexcept;
+
+  /// Whether the key was released but stays locked until the minimum lock time (`at_least`) ends.
+  /// Such a reservation cannot be resumed.
+  std::atomic<bool> is_for_min_lock_time{false};
+
+ private:
+  std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
+  void on_stop() override;
+
+  SingleLease& lease_;
+  std::function<void()> on_expiry_;  // Guarded by the lease's mutex.
+  std::atomic<bool> has_timer_{false};
+};
+
+}  // namespace memcachedlock::detail
