@@ -2,7 +2,7 @@
  *
  * The threads of one process make CALLS plain calls for a key, one after the other. Each call may
  * renew its lease, and enter an inner level that sees it. Then it passes the key on as
- * lease/hand_over.ipp does. One renewal may be unanswered, and arrive at any later time or never.
+ * lease/hand_off.ipp does. One renewal may be unanswered, and arrive at any later time or never.
  * A rival joins the queue, and removes the entry once its COUNT has stood still for a lease. Time
  * passes in ticks between any two steps.
  *

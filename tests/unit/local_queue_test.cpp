@@ -141,8 +141,8 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   handoff.acquisition_id = "new";
   EXPECT_TRUE(LocalQueue::claim(*spec)->deliver(std::move(handoff)));
   const auto left = first->waiter.dequeue(std::nullopt, Outcome::gave_up);
-  ASSERT_TRUE(left.unused_handed_over_lock);
-  EXPECT_EQ(left.unused_handed_over_lock->acquisition_id, "new");
+  ASSERT_TRUE(left.unused_handed_off_lock);
+  EXPECT_EQ(left.unused_handed_off_lock->acquisition_id, "new");
   EXPECT_FALSE(left.queue_entry);
 }
 

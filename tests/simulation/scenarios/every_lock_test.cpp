@@ -322,7 +322,7 @@ TEST_P(EveryLockOnALoop, KeepsNothingIfAnAcquireIsAbandonedAtAnyStep) {
     const AnyLock lock = make();
     const auto started = event_loop::acquire(lock.ref());
     sim::sleep(delay);
-    started.operation().abandon();
+    started.operation().abandon_and_wait();
   });
   EXPECT_EQ(recorder->count(EventKind::acquired), recorder->count(EventKind::released));
 }
@@ -333,7 +333,7 @@ TEST_P(EveryLockOnALoop, KeepsNothingIfAReleaseOrAnExtensionIsAbandonedAtAnyStep
     lock.acquire();
     const auto abandon = [&](const auto& started) {
       sim::sleep(delay / 2);
-      started.operation().abandon();
+      started.operation().abandon_and_wait();
     };
     sim::chance(0.5) ? abandon(event_loop::release(lock.ref()))
                      : abandon(event_loop::extend(lock.ref()));

@@ -53,11 +53,12 @@ namespace memcachedlock::detail {
 class PendingAsioOperation {
  public:
   virtual ~PendingAsioOperation() = default;
-  /// The execution context shuts down its operations in two steps. It first calls forsake() on
-  /// each, which returns immediately and prevents further memcached requests. It then calls
-  /// abandon() on each, which waits for any request in flight and destroys the handler.
-  virtual void forsake() noexcept = 0;
-  virtual void abandon() noexcept = 0;
+  /// The execution context shuts down its operations in two steps. It first calls
+  /// abandon_without_waiting() on each, which returns immediately and prevents further memcached
+  /// requests. It then calls abandon_and_wait() on each, which waits for any request in flight and
+  /// destroys the handler.
+  virtual void abandon_without_waiting() noexcept = 0;
+  virtual void abandon_and_wait() noexcept = 0;
   /// Completes the operation with Cancelled in a forked child, which lacks the background thread
   /// that would complete it.
   virtual void cancel_in_child() = 0;
@@ -133,11 +134,11 @@ class AsioOperations : public boost::asio::execution_context::service {
   void shutdown() override {
     std::unique_lock lock(state_->mutex);
     state_->is_shut_down = true;
-    for (const auto& operation : state_->pending) operation->forsake();
+    for (const auto& operation : state_->pending) operation->abandon_without_waiting();
     while (!state_->pending.empty()) {
       const auto operation_node = state_->pending.extract(state_->pending.begin());
       lock.unlock();
-      operation_node.value()->abandon();
+      operation_node.value()->abandon_and_wait();
       lock.lock();
     }
     state_->thread_finished.wait(lock, [this] { return state_->posting_thread_count == 0; });
@@ -217,7 +218,7 @@ class AsioOperation final
     const auto self = this->shared_from_this();
     try {
       if (!loop_context_->add(self) || (handler_context_ && !handler_context_->add(self)))
-        return abandon();
+        return abandon_and_wait();
       const auto done = [self](std::exception_ptr error, [[maybe_unused]] auto result) {
         self->complete(std::move(error), static_cast<Results>(result)...);
       };
@@ -234,18 +235,18 @@ class AsioOperation final
       operation_->start();
     } catch (...) {
       // Break the reference cycle between this object and the operation's `done` callback.
-      if (operation_) operation_->abandon();
+      if (operation_) operation_->abandon_and_wait();
       operation_.reset();
       complete_with_error(std::current_exception());
     }
   }
 
-  void forsake() noexcept override {
-    if (operation_) operation_->forsake();
+  void abandon_without_waiting() noexcept override {
+    if (operation_) operation_->abandon_without_waiting();
   }
 
-  void abandon() noexcept override {
-    if (operation_) operation_->abandon();
+  void abandon_and_wait() noexcept override {
+    if (operation_) operation_->abandon_and_wait();
     (void)take_handler_and_work();
   }
 

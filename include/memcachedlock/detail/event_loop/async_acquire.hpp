@@ -28,13 +28,13 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
   /// Completes a pending acquire with Cancelled. Has no effect on releases and extensions. May be
   /// called from any thread.
   void cancel() noexcept;
-  /// Stops the operation from sending further requests, without blocking. abandon() must follow.
-  /// May be called from any thread.
-  void forsake() noexcept;
+  /// Stops the operation from sending further requests, without blocking. abandon_and_wait() must
+  /// follow. May be called from any thread.
+  void abandon_without_waiting() noexcept;
   /// Abandons the operation, and waits for any request in flight. Afterward, the lock object is no
   /// longer used and the completion is not called. May be called from any thread except the
   /// background thread.
-  void abandon() noexcept;
+  void abandon_and_wait() noexcept;
 
  protected:
   class MEMCACHEDLOCK_HIDDEN Task;

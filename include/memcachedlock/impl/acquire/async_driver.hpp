@@ -49,13 +49,13 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   void drive(std::unique_ptr<BackgroundOperation> operation);
 
   // These implement the AsyncOperation functions of the same names. cancel() asks the operation to
-  // stop and still reports its outcome. forsake() stops further steps and the report without
-  // blocking. abandon() does the same, but also waits for a running step and destroys the
-  // operation.
+  // stop and still reports its outcome. abandon_without_waiting() stops further steps and the
+  // report without blocking. abandon_and_wait() does the same, but also waits for a running step
+  // and destroys the operation.
   void start();
   void cancel() noexcept;
-  void forsake() noexcept;
-  void abandon() noexcept;
+  void abandon_without_waiting() noexcept;
+  void abandon_and_wait() noexcept;
 
  private:
   class PoolTask;
@@ -77,7 +77,8 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   // The thread that is currently running a step, if any.
   std::atomic<std::thread::id> stepping_thread_{};
 
-  // Held during each step and during the report, so that abandon() waits for them to finish.
+  // Held during each step and during the report, so that abandon_and_wait() waits for them to
+  // finish.
   Mutex mutex_{Mutex::driver};
   // Null once the operation has been reported or abandoned.
   std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);

@@ -92,10 +92,10 @@ void AsyncDriver::cancel() noexcept {
   }
 }
 
-void AsyncDriver::forsake() noexcept { is_result_unwanted_.store(true); }
+void AsyncDriver::abandon_without_waiting() noexcept { is_result_unwanted_.store(true); }
 
-void AsyncDriver::abandon() noexcept {
-  forsake();
+void AsyncDriver::abandon_and_wait() noexcept {
+  abandon_without_waiting();
   // Locking the mutex would deadlock in two cases: in a forked child, where the thread that holds
   // it does not exist, and inside a step that has called code which exits the process.
   if (process_generation_ != process_generation() ||

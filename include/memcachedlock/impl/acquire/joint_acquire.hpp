@@ -16,13 +16,13 @@ namespace memcachedlock::detail {
 
 /// A lock that another thread of this process has handed over. Unless take() was called, the
 /// destructor releases the lock in the background.
-class HandedOverLock {
+class HandedOffLock {
  public:
-  HandedOverLock(SharedSpec spec, Handoff handoff)
+  HandedOffLock(SharedSpec spec, Handoff handoff)
       : spec_(std::move(spec)), handoff_(std::move(handoff)) {}
-  ~HandedOverLock();
-  HandedOverLock(const HandedOverLock&) = delete;
-  HandedOverLock& operator=(const HandedOverLock&) = delete;
+  ~HandedOffLock();
+  HandedOffLock(const HandedOffLock&) = delete;
+  HandedOffLock& operator=(const HandedOffLock&) = delete;
   [[nodiscard]] Server& server() const noexcept { return *handoff_->server; }
   [[nodiscard]] Handoff take() noexcept;
 
@@ -58,9 +58,9 @@ class JointAcquire {
   struct RetryNow {};
   using Result = std::variant<Acquired, Contended, BlockedByGuard, CompactionDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread of this process has passed
-  /// the lock directly to this acquire (`handed_over`), accepts that lock instead (see
-  /// Contender::accept_hand_over()).
-  Result try_acquire(Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over);
+  /// the lock directly to this acquire (`handed_off`), accepts that lock instead (see
+  /// Contender::accept_handoff()).
+  Result try_acquire(Contender::QueueJoinPolicy join_policy, HandedOffLock* handed_off);
 
   /// Returns the lock, routed to the server at which the key is acquired first.
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
@@ -101,14 +101,14 @@ class JointAcquire {
 
  private:
   Result try_acquire_at_all_servers(Contender::QueueJoinPolicy join_policy,
-                                    HandedOverLock* handed_over);
+                                    HandedOffLock* handed_off);
   /// Handles the response from the key's first server. Returns nullopt if another request must
   /// follow immediately.
   std::optional<Result> handle_first_server_result(AttemptResult attempt);
   std::optional<Result> try_acquire_at_second_server();
   std::optional<Result> handle_second_server_result(AttemptResult attempt);
   std::optional<Result> try_acquire_at_first_server(Contender::QueueJoinPolicy join_policy,
-                                                    HandedOverLock* handed_over);
+                                                    HandedOffLock* handed_off);
   /// Restarts the acquire at `new_server`. If `new_server` is null, uses the server that stores the
   /// key according to the client's current server list.
   void restart_at_server(Server* new_server);

@@ -24,14 +24,14 @@ constexpr milliseconds max_second_server_pause{100};
 
 }  // namespace
 
-HandedOverLock::~HandedOverLock() {
+HandedOffLock::~HandedOffLock() {
   if (handoff_) {
     schedule_removal(RoutedLock(spec_, *handoff_->server), handoff_->acquisition_id,
                      WasStored::yes);
   }
 }
 
-Handoff HandedOverLock::take() noexcept {
+Handoff HandedOffLock::take() noexcept {
   assert(handoff_);
   Handoff handoff = *std::move(handoff_);
   handoff_.reset();
@@ -53,9 +53,9 @@ Contender& JointAcquire::contender() {
 }
 
 JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_policy,
-                                               HandedOverLock* handed_over) {
+                                               HandedOffLock* handed_off) {
   try {
-    return try_acquire_at_all_servers(join_policy, handed_over);
+    return try_acquire_at_all_servers(join_policy, handed_off);
   } catch (const Unavailable&) {
     // The server is unreachable, but a server list change may have moved the key elsewhere. Refresh
     // the list, and retry in two cases: the list has changed, or it is unchanged but assigns the
@@ -75,13 +75,13 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::QueueJoinPolicy join_p
 }
 
 JointAcquire::Result JointAcquire::try_acquire_at_all_servers(
-    Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
-  if (handed_over != nullptr && &handed_over->server() != &lock_.server())
-    restart_at_server(&handed_over->server());
+    Contender::QueueJoinPolicy join_policy, HandedOffLock* handed_off) {
+  if (handed_off != nullptr && &handed_off->server() != &lock_.server())
+    restart_at_server(&handed_off->server());
   for (int redirect_count = 0; redirect_count < max_redirects; ++redirect_count) {
     auto result = first_server_grant_ ? try_acquire_at_second_server()
                                       : try_acquire_at_first_server(
-                                            join_policy, std::exchange(handed_over, nullptr));
+                                            join_policy, std::exchange(handed_off, nullptr));
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
@@ -89,17 +89,16 @@ JointAcquire::Result JointAcquire::try_acquire_at_all_servers(
 }
 
 std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_first_server(
-    Contender::QueueJoinPolicy join_policy, HandedOverLock* handed_over) {
+    Contender::QueueJoinPolicy join_policy, HandedOffLock* handed_off) {
   const bool is_pinned_to_server =
-      handed_over != nullptr || has_prefetched_response() || is_queued();
+      handed_off != nullptr || has_prefetched_response() || is_queued();
   if (!is_pinned_to_server && !lock_.is_server_list_unchanged()) restart_at_server(nullptr);
   // Create the contender before calling take(). If contender() threw after take(), nobody would
-  // release the handed-over lock.
+  // release the handed-off lock.
   Contender& first = contender();
   if (lock_->options.renew && !first.entry().has_prefetch_failed()) prepare_renewal(lock_);
-  return handle_first_server_result(handed_over != nullptr
-                                        ? first.accept_hand_over(handed_over->take())
-                                        : first.try_acquire(join_policy));
+  return handle_first_server_result(handed_off != nullptr ? first.accept_handoff(handed_off->take())
+                                                          : first.try_acquire(join_policy));
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(

@@ -52,7 +52,7 @@ std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
   return longest_time_left;
 }
 
-void raise_would_deadlock(const RoutedLock& lock) {
+void throw_would_deadlock(const RoutedLock& lock) {
   throw WouldDeadlock(
       fmt::format("\"{}\" at {} is held by another owner, and a callback cannot wait for it, "
                   "because that would block a shared thread; use try_lock()",
@@ -60,7 +60,7 @@ void raise_would_deadlock(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_if_blocked_by_restart_guard(const RoutedLock& lock) {
+void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
   const auto remaining_ms = restart_guard_left(lock).count();
   if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
   throw RestartGuardTimeout(
@@ -71,8 +71,8 @@ void raise_if_blocked_by_restart_guard(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_timed_out(const RoutedLock& lock) {
-  raise_if_blocked_by_restart_guard(lock);
+void throw_timed_out(const RoutedLock& lock) {
+  throw_if_blocked_by_restart_guard(lock);
   std::string advice = "; increase max_wait, or find the holder with `memcachedlock inspect`";
   if (const auto own_lease = find_blocking_own_lease(*lock))
     advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));
@@ -81,7 +81,7 @@ void raise_timed_out(const RoutedLock& lock) {
                  lock->key.text(), lock.server().name());
 }
 
-void raise_overloaded(const RoutedLock& lock) {
+void throw_overloaded(const RoutedLock& lock) {
   throw Overloaded(
       fmt::format(
           "too many pending calls for \"{}\" in this process (max_pending is {}); try again later",
@@ -89,7 +89,7 @@ void raise_overloaded(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_cancelled(const RoutedLock& lock) {
+void throw_cancelled(const RoutedLock& lock) {
   const std::string& key = lock->key.text();
   throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key, lock.server().name());
 }

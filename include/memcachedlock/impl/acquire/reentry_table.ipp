@@ -43,7 +43,7 @@ SingleLease& as_single_lease(KeyLease& lease) {
 
 /// Throws WouldDeadlock or SlotsDiffer, for an owner that tries to reenter a lock in an
 /// incompatible mode (for example, exclusive inside shared).
-[[noreturn]] void raise_incompatible_reentry(const RoutedLock& held_lock,
+[[noreturn]] void throw_incompatible_reentry(const RoutedLock& held_lock,
                                              const LockSpec& wanted_spec) {
   const LockSpec& held_spec = *held_lock;
   const std::string& key = wanted_spec.key.text();
@@ -91,7 +91,7 @@ ReentryTable::EnterResult ReentryTable::enter(const LockSpec& spec, const OwnerI
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
   if (!lease->spec().allows_reentry_as(spec))
-    raise_incompatible_reentry(lease->routed_lock(), spec);
+    throw_incompatible_reentry(lease->routed_lock(), spec);
   ++lease->reentry.hold_count;
   return {.lease = lease};
 }

@@ -67,10 +67,10 @@ class SingleAcquire final : public KeyAcquire {
   std::optional<Clock::time_point> run_step(bool cancelled);
   /// Returns false if this step must not send a request to memcached.
   [[nodiscard]] bool prepare_attempt();
-  /// Makes one attempt and handles its errors. `handed_over` is a lock that another thread of this
+  /// Makes one attempt and handles its errors. `handed_off` is a lock that another thread of this
   /// process has passed directly to this acquire, or null.
-  NextAction attempt(HandedOverLock* handed_over);
-  NextAction try_acquire(HandedOverLock* handed_over);
+  NextAction attempt(HandedOffLock* handed_off);
+  NextAction try_acquire(HandedOffLock* handed_off);
   NextAction handle_result(JointAcquire::Result&& result);
 
   /// Returns whether the acquire may wait behind other threads in the local queue. It may not if

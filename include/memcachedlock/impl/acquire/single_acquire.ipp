@@ -70,7 +70,7 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
     // NOLINTEND(*-use-after-move)
     if (lease) lease->remove_now();
     const auto* const thread_error = dynamic_cast<const std::system_error*>(&error);
-    if (thread_error != nullptr) raise_no_renewal_thread(lock, *thread_error);
+    if (thread_error != nullptr) throw_no_renewal_thread(lock, *thread_error);
     throw;
   }
 }
@@ -122,8 +122,8 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
     std::optional<Handoff> handoff;
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
-      HandedOverLock handed_over(routed_lock().spec(), *std::move(handoff));
-      if (attempt(&handed_over) == NextAction::done) return std::nullopt;
+      HandedOffLock handed_off(routed_lock().spec(), *std::move(handoff));
+      if (attempt(&handed_off) == NextAction::done) return std::nullopt;
     }
   }
 
@@ -170,9 +170,9 @@ bool SingleAcquire::prepare_attempt() {
   return true;
 }
 
-SingleAcquire::NextAction SingleAcquire::attempt(HandedOverLock* handed_over) {
+SingleAcquire::NextAction SingleAcquire::attempt(HandedOffLock* handed_off) {
   try {
-    const NextAction action = try_acquire(handed_over);
+    const NextAction action = try_acquire(handed_off);
     outage_error_ = nullptr;
     return action;
   } catch (const Error& error) {
@@ -180,7 +180,7 @@ SingleAcquire::NextAction SingleAcquire::attempt(HandedOverLock* handed_over) {
   }
 }
 
-SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOverLock* handed_over) {
+SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
   // other threads of its process. Both checks are skipped if a multi-key lock has already sent this
   // key's request, because contender_to_prefetch() has already checked both conditions.
@@ -195,15 +195,15 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOverLock* handed_over
   }
 
   set_blocked_until({});
-  if (handed_over == nullptr) has_sent_request_ = true;
+  if (handed_off == nullptr) has_sent_request_ = true;
   const Contender::QueueJoinPolicy join_policy = queue_join_policy();
   KeyStats& stats = spec().stats;
-  for (;; handed_over = nullptr) {
+  for (;; handed_off = nullptr) {
     // Mark the request as in flight, so that threads arriving meanwhile join the local queue
     // instead of sending their own.
     if (!waiter_) stats.begin_request();
     auto result = joint_acquire_.try_acquire(
-        handed_over != nullptr ? Contender::QueueJoinPolicy{} : join_policy, handed_over);
+        handed_off != nullptr ? Contender::QueueJoinPolicy{} : join_policy, handed_off);
     // If the request throws, end_request() is skipped. That is harmless, because the key stops
     // counting as having a request in flight after 1 s.
     if (!waiter_) stats.end_request();
@@ -397,7 +397,7 @@ SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
 void SingleAcquire::end_as_cancelled() {
   joint_acquire_.release_at_first_server();
   notify_given_up(GiveUp::cancelled);
-  raise_cancelled(routed_lock());
+  throw_cancelled(routed_lock());
 }
 
 void SingleAcquire::end_as_timed_out() {
@@ -443,9 +443,9 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
       result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
-  if (entries_to_remove.unused_handed_over_lock)
-    schedule_removal(entries_to_remove.unused_handed_over_lock->lock,
-                     entries_to_remove.unused_handed_over_lock->acquisition_id, WasStored::yes);
+  if (entries_to_remove.unused_handed_off_lock)
+    schedule_removal(entries_to_remove.unused_handed_off_lock->lock,
+                     entries_to_remove.unused_handed_off_lock->acquisition_id, WasStored::yes);
   return std::move(entries_to_remove.queue_entry);
 }
 

@@ -160,7 +160,7 @@ void check_writes(detail::Server& server) {
     }
     const auto item = server.write_and_read_items(writes, {}).front().lock;
     if (!item) continue;  // The item may have been evicted.
-    if (item->cas.id == 0) detail::raise_no_cas(server, key);
+    if (item->cas.id == 0) detail::throw_no_cas(server, key);
     if (item->value == expected) continue;
     throw ServerError(
         fmt::format("{} reorders or drops commands, so free locks can stay blocked until a lease "

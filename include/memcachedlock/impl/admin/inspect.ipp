@@ -213,7 +213,7 @@ std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Ke
     if (&server != &cluster.server_of(key) && tries < max_list_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
     const auto record = detail::parse_record(snapshot.lock);
-    if (snapshot.lock && !record) detail::raise_unreadable_item(key, server, snapshot.lock->value);
+    if (snapshot.lock && !record) detail::throw_unreadable_item(key, server, snapshot.lock->value);
     if (!status) return std::nullopt;
     status->moves_to = destination_server_name(cluster, server, key);
     return ReplicaStatus{*std::move(status), record->entries.front().belongs_to_majority_lock()};

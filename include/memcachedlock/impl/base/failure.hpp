@@ -37,7 +37,7 @@ inline constexpr const char* connection_closed_message =
     "the connection was closed; check the network, and whether memcached was restarted";
 /// Throws a Failure of kind `timeout`. Use it only if the server has responded on this connection
 /// before, because the message does not suggest checking the address.
-[[noreturn]] void raise_no_response(std::chrono::milliseconds limit);
+[[noreturn]] void throw_no_response(std::chrono::milliseconds limit);
 
 /// Thrown when a host name now resolves to a new server, while other clients may still be locking
 /// on the old one. Unlike mismatched server lists, this condition is temporary and affects only the
@@ -88,7 +88,7 @@ struct SharedFailure {
   [[nodiscard]] static SharedFailure of(const Error& error);
   [[nodiscard]] std::string message_for(const std::string& key) const;
   /// Throws the same error for `key`.
-  [[noreturn]] void raise(const std::string& key) const;
+  [[noreturn]] void throw_error(const std::string& key) const;
 };
 
 /// Returns the message of `error` with `key` in place of the key that it names. Use it when one

@@ -4,7 +4,7 @@
 
 namespace memcachedlock::detail {
 
-void raise_no_response(std::chrono::milliseconds limit) {
+void throw_no_response(std::chrono::milliseconds limit) {
   throw Failure(Failure::Kind::timeout, fmt::format("no response within {} ms; check the network, "
                                                     "and whether memcached is hung or overloaded",
                                                     limit.count()));
@@ -35,7 +35,7 @@ std::string SharedFailure::message_for(const std::string& key) const {
   return had_key_suffix ? what + key_suffix_for_message(key) : what;
 }
 
-void SharedFailure::raise(const std::string& key) const {
+void SharedFailure::throw_error(const std::string& key) const {
   const std::string text = message_for(key);
   switch (kind) {
     case Kind::servers_differ:

@@ -26,7 +26,7 @@ void check_former_addresses(MembershipTracker& membership_tracker, Server& serve
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server, const Key& key);
 /// Throws ServersDiffer to report that `metadata` has reappeared after newer metadata had replaced
 /// it, which means that two servers respond under one name.
-[[noreturn]] void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
+[[noreturn]] void throw_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
                                             const ServerMetadata& metadata, const Key& key);
 
 /// Repairs the server metadata after a client with stale DNS entries has stored the servers under

@@ -26,7 +26,7 @@ void check_hostname(MembershipTracker& membership_tracker, Server& server, const
   if (!was_hostname_repointed(server)) return;
   const std::string previous_address = server.incarnations()->last().address;
   server.disconnect();
-  membership_tracker.raise_servers_differ(
+  membership_tracker.throw_servers_differ(
       server, {},
       fmt::format(
           "{} now points to a different server, which other clients already use; this client has "
@@ -88,7 +88,7 @@ void check_single_server(const std::vector<std::string>& addresses,
                      [&](const auto& entry) { return entry.second != current_ids.front().second; });
     if (differing_entry == current_ids.end()) return;
     if (current_ids == previous_ids) {
-      membership_tracker.raise_servers_differ(
+      membership_tracker.throw_servers_differ(
           server, {},
           fmt::format("{} points to two servers: {} and {}; use a name that "
                       "points to one server, or an IP address",
@@ -171,12 +171,12 @@ void check_former_addresses(MembershipTracker& membership_tracker, Server& serve
 /// If the client has reached the server at several addresses, the host name was repointed and the
 /// old metadata came over a leftover connection, so the error is transient. Otherwise two servers
 /// share one address, which is a configuration error.
-void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
+void throw_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
                                const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
   const bool was_name_repointed = server.incarnations()->running().size() > 1;
   if (was_name_repointed) server.disconnect(server.incarnations()->last().id);
-  membership_tracker.raise_servers_differ(
+  membership_tracker.throw_servers_differ(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
@@ -187,7 +187,7 @@ void raise_metadata_reappeared(MembershipTracker& membership_tracker, Server& se
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server,
                              const Key& key) {
   if (const auto nodes = nodes_of_cluster(server.address(), membership_tracker.options())) {
-    membership_tracker.raise_servers_differ(
+    membership_tracker.throw_servers_differ(
         server, *nodes,
         fmt::format("{} is the configuration endpoint of a managed cluster, which rotates among "
                     "the nodes: give all clients the list of nodes, {}",
@@ -224,7 +224,7 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
     }
     if (incarnations.record_and_check_reappeared(snapshot.incarnation) ||
         metadata_ids.record_and_check_reappeared(metadata_id_of(snapshot.metadata))) {
-      membership_tracker.raise_servers_differ(
+      membership_tracker.throw_servers_differ(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
                       "balancer: give all clients the list of individual server addresses",

@@ -103,7 +103,7 @@ PeerSurvey survey_other_servers(MembershipTracker& membership_tracker, Membershi
     try {
       if (!response.error.empty()) throw Unavailable(response.error);
       if (response.metadata && !response.metadata->parsed) {
-        raise_unrecognized_metadata(*response.from, response.metadata->text, key);
+        throw_unrecognized_metadata(*response.from, response.metadata->text, key);
       }
     } catch (const Error& error) {
       unresponsive_servers.push_back(response.from);
@@ -181,7 +181,7 @@ std::string server_removal_advice(const Routing& list, const Server& unresponsiv
 void check_cas_enabled(Server& server, const VersionedMetadata& new_metadata, const Key& key) {
   if (new_metadata.cas.id != 0) return;
   remove_metadata(server, key.text());
-  raise_no_cas(server, key);
+  throw_no_cas(server, key);
 }
 
 /// Creates the server metadata unless it already exists. New metadata is unconfirmed, so the server
@@ -224,7 +224,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
     if (!snapshot.metadata) return false;
     check_cas_enabled(server, *snapshot.metadata, key);
     if (!snapshot.metadata->parsed) {
-      raise_unrecognized_metadata(server, snapshot.metadata->text, key);
+      throw_unrecognized_metadata(server, snapshot.metadata->text, key);
     }
     membership_tracker.update_membership(server, *snapshot.metadata, key);
     return true;
@@ -297,7 +297,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
 
 /// Refuses to initialize the list while a server is unresponsive, because that server may be the
 /// only one that stores a different list under which locks are still held.
-[[noreturn]] void raise_cannot_initialize_list(const Routing& list,
+[[noreturn]] void throw_cannot_initialize_list(const Routing& list,
                                                const Server& unresponsive_server,
                                                const std::string& error, const Key& key) {
   throw Unavailable(
@@ -373,7 +373,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
   if (!first_survey.most_advanced_metadata) {
     const Routing& list = *membership_tracker.membership().list;
     if (!unresponsive_servers.empty())
-      raise_cannot_initialize_list(list, *unresponsive_servers.front(), first_survey.error, key);
+      throw_cannot_initialize_list(list, *unresponsive_servers.front(), first_survey.error, key);
 
     // Let only one thread initialize the list while the others wait. All threads synchronize on the
     // FirstContact of the list's first server rather than that of `target`, because threads with

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "../base/max_ttl.hpp"
 #include "../connection/connection.hpp"
 #include "../net/environment.hpp"
 #include "../net/tls_context.hpp"
@@ -55,7 +56,7 @@ ClientOptions validated_options(ClientOptions options) {
   };
   check_timeout("connect_timeout", options.connect_timeout);
   check_timeout("operation_timeout", options.operation_timeout);
-  if (options.restart_window.count() < 0 || options.restart_window > std::chrono::hours(24 * 30)) {
+  if (options.restart_window.count() < 0 || options.restart_window > detail::max_ttl) {
     throw InvalidOption(
         fmt::format("ClientOptions::restart_window is {} ms; it must be 0 or more and at most 30 "
                     "days",

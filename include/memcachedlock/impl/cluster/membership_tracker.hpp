@@ -41,10 +41,10 @@ struct Membership {
 class ListMismatchCache {
  public:
   /// Caches the mismatch error, and throws it with `key` in the message.
-  [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
+  [[noreturn]] void throw_error(const SharedFailure& failure, const std::string& key);
   /// Throws the cached mismatch error for `key`, if it affects `server` and is less than a second
   /// old.
-  void raise_if_recent(const Server& server, const std::string& key) const;
+  void throw_if_recent(const Server& server, const std::string& key) const;
   /// Whether a mismatch that affects `server` was cached since the last clear(), however long ago.
   [[nodiscard]] bool has_mismatch(const Server& server) const;
   void clear();
@@ -97,7 +97,7 @@ class MembershipTracker {
   /// Throws ServersDiffer and stores it in the ListMismatchCache, so that other keys fail too for
   /// one second. `theirs` becomes ServersDiffer::theirs(). Pass the lists that the server stores,
   /// or an empty string if the error is not about them.
-  [[noreturn]] void raise_servers_differ(
+  [[noreturn]] void throw_servers_differ(
       const Server& server, const std::string& theirs, const std::string& message, const Key& key,
       SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
 

@@ -75,10 +75,10 @@ const Routing& MembershipTracker::routing_of(const StoredServerList& list, const
     const Routing& parsed_list = routing_cache_.routing(list.text);
     if (parsed_list.text() == list.text) return parsed_list;
   } catch (const InvalidServers&) {
-    // Another application may have written the item. raise_unrecognized_metadata() below reports it
+    // Another application may have written the item. throw_unrecognized_metadata() below reports it
     // as unrecognized.
   }
-  raise_unrecognized_metadata(server, list.text, key);
+  throw_unrecognized_metadata(server, list.text, key);
 }
 
 bool MembershipTracker::is_old_list_of_last_change(const StoredServerList& list,
@@ -99,7 +99,7 @@ void MembershipTracker::report_list_change(const Server& server) {
                   {.kind = EventKind::servers_moved, .server = server.name(), .detail = lists});
 }
 
-void MembershipTracker::raise_servers_differ(const Server& server, const std::string& theirs,
+void MembershipTracker::throw_servers_differ(const Server& server, const std::string& theirs,
                                              const std::string& message, const Key& key,
                                              SharedFailure::Kind kind) {
   const Membership& current = membership();
@@ -110,7 +110,7 @@ void MembershipTracker::raise_servers_differ(const Server& server, const std::st
   failure.ours = current.next != nullptr ? current.list->text() + " > " + current.next->text()
                                          : current.list->text();
   failure.theirs = theirs;
-  mismatch_cache_.raise(failure, key.text());
+  mismatch_cache_.throw_error(failure, key.text());
 }
 
 const Routing* MembershipTracker::find_matching_list(const StoredServerList& list,
@@ -133,7 +133,7 @@ void MembershipTracker::check_server_name_in_list(const Server& server,
                                       server.name(), list.text)
                         : fmt::format("{} points to the server that other clients call {}",
                                       server.name(), list.self);
-  raise_servers_differ(
+  throw_servers_differ(
       server, list.text,
       message +
           ": a name must point to the same server for all clients; correct the server "
@@ -170,7 +170,7 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
   if (matches_list(configured_new_list_, metadata.list, server))
     return {configured_new_list_, nullptr};
   if (is_placeholder_metadata(metadata)) {
-    raise_servers_differ(
+    throw_servers_differ(
         server, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "
                     "lock at {}, and for 10 s afterward: if the old server has stopped, wait; "
@@ -180,7 +180,7 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
   }
   // Suggest only a read-only command. This client's list is probably the wrong one, and switching
   // to it would lock out all other clients.
-  raise_servers_differ(
+  throw_servers_differ(
       server, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
@@ -200,7 +200,7 @@ Membership MembershipTracker::membership_during_change(const Server& server,
   const Routing* list = find_matching_list(metadata.list, server);
   const Routing* const next = find_matching_list(*metadata.next, server);
   if (list == nullptr && next == nullptr && !was_modified_without_reset) {
-    raise_servers_differ(
+    throw_servers_differ(
         server, metadata.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
                     "\"{}\": configure the client with one of these two lists",
@@ -224,7 +224,7 @@ void MembershipTracker::check_credentials_allow_lists(const Membership& next, co
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
     if (list == nullptr || list == configured_list_ || list == configured_new_list_) continue;
-    raise_servers_differ(
+    throw_servers_differ(
         server, list->text(),
         fmt::format("{} is now used with \"{}\", but a client with credentials connects only to "
                     "its configured servers: configure it with the list \"{}>{}\"",
@@ -233,24 +233,24 @@ void MembershipTracker::check_credentials_allow_lists(const Membership& next, co
   }
 }
 
-void ListMismatchCache::raise(const SharedFailure& failure, const std::string& key) {
+void ListMismatchCache::throw_error(const SharedFailure& failure, const std::string& key) {
   {
     auto new_failure = std::make_shared<const SharedFailure>(failure);
     const MutexLock lock(atfork_mutex);
     failure_.swap(new_failure);
     cached_until_ = Clock::now() + std::chrono::seconds(1);
   }
-  failure.raise(key);
+  failure.throw_error(key);
 }
 
-void ListMismatchCache::raise_if_recent(const Server& server, const std::string& key) const {
+void ListMismatchCache::throw_if_recent(const Server& server, const std::string& key) const {
   std::shared_ptr<const SharedFailure> cached_failure;
   {
     const MutexLock lock(atfork_mutex);
     if (!applies_to(server) || Clock::now() >= cached_until_) return;
     cached_failure = failure_;
   }
-  cached_failure->raise(key);
+  cached_failure->throw_error(key);
 }
 
 bool ListMismatchCache::has_mismatch(const Server& server) const {

@@ -38,7 +38,7 @@ struct VerifiedMembership {
 
 Admission MetadataCoordination::prepare(Server& server, const Key& key, milliseconds lease,
                                         RestartGuard guard) {
-  membership_tracker_.mismatch_cache().raise_if_recent(server, key.text());
+  membership_tracker_.mismatch_cache().throw_if_recent(server, key.text());
   const bool had_mismatch = membership_tracker_.mismatch_cache().has_mismatch(server);
   if (server.restart_tracker().has_seen_metadata() && !had_mismatch)
     return apply_restart_guard(server, key, lease, guard);
@@ -84,9 +84,9 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
   constexpr int max_iterations = 16;
   for (int iteration = 0; iteration < max_iterations; ++iteration) {
     if (latest_snapshot.metadata && latest_snapshot.metadata->cas.id == 0)
-      raise_no_cas(server, key);
+      throw_no_cas(server, key);
     if (latest_snapshot.metadata && !latest_snapshot.metadata->parsed) {
-      raise_unrecognized_metadata(server, latest_snapshot.metadata->text, key);
+      throw_unrecognized_metadata(server, latest_snapshot.metadata->text, key);
     }
 
     // The server is new, or was restarted or flushed. Only one thread per client initializes it.
@@ -102,7 +102,7 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
     // key (PROTOCOL.md, "One server list").
     auto metadata = latest_snapshot.metadata->parsed;
     if (tracker.is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
-      raise_metadata_reappeared(membership_tracker_, server, *metadata, key);
+      throw_metadata_reappeared(membership_tracker_, server, *metadata, key);
 
     // Follow a server list change if the metadata shows one. Any other mismatch throws, because two
     // clients could otherwise lock the same key on different servers (PROTOCOL.md, "Rules of the
@@ -146,7 +146,7 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
     if (lost_lease_duration) report_restart(server, key, *lost_lease_duration);
     return metadata;
   }
-  raise_metadata_not_stored(server, key);
+  throw_metadata_not_stored(server, key);
 }
 
 /// A new metadata id is stored in the RestartTracker only after the server's addresses have been
@@ -255,14 +255,14 @@ void MetadataCoordination::check(Server& server,
                                  const std::optional<VersionedMetadata>& stored_metadata,
                                  const Key& key) {
   if (!stored_metadata) return;
-  if (!stored_metadata->parsed) raise_unrecognized_metadata(server, stored_metadata->text, key);
+  if (!stored_metadata->parsed) throw_unrecognized_metadata(server, stored_metadata->text, key);
   if (stored_metadata->parsed->confirmed)
     update_lists_consulting_peers(membership_tracker_, server, *stored_metadata, key);
   membership_tracker_.report_list_change(server);
 }
 
 bool MetadataCoordination::check_for_list_change(const Server& unresponsive, const Key& key) {
-  membership_tracker_.mismatch_cache().raise_if_recent(unresponsive, key.text());
+  membership_tracker_.mismatch_cache().throw_if_recent(unresponsive, key.text());
 
   // During an outage every acquire gets here, so query the other servers at most once per second.
   constexpr std::chrono::seconds check_interval{1};

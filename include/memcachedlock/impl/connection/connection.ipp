@@ -441,7 +441,7 @@ void Connection::set_socket_timeout(std::chrono::milliseconds limit) {
 }
 
 void Connection::throw_if_aborted() const {
-  if (is_aborted_.load(std::memory_order_relaxed)) raise_no_response(socket_timeout_);
+  if (is_aborted_.load(std::memory_order_relaxed)) throw_no_response(socket_timeout_);
 }
 
 void Connection::fail(int code) {
@@ -456,7 +456,7 @@ void Connection::fail(int code) {
                   "connections to all ports of 127.0.0.1 in this host's firewall");
   }
 
-  if (is_timeout && is_open()) raise_no_response(socket_timeout_);
+  if (is_timeout && is_open()) throw_no_response(socket_timeout_);
   if (is_timeout) {
     Failure timeout(
         Failure::Kind::timeout,

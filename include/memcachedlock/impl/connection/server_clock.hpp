@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <ctime>
 
+#include "../base/max_ttl.hpp"
 #include "../platform/atfork_mutex.hpp"
 #include "../platform/clock.hpp"
 #include "../wire/record.hpp"
@@ -18,7 +19,7 @@ namespace memcachedlock::detail {
 
 /// The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
 /// TTL. A `cas` with this expiry deletes the item.
-inline constexpr std::time_t expiry_in_the_past = 2'592'001;
+inline constexpr std::time_t expiry_in_the_past = max_ttl.count() + 1;
 
 /// What `stats` reports about a server's clock. memcached counts whole seconds since its start and
 /// updates that count once per second, so a reading is up to 2 s old. After a suspension (SIGSTOP

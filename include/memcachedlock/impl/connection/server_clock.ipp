@@ -32,7 +32,6 @@ constexpr seconds offset_window_length{60};
 // The latest expiry time that the text protocol accepts (a signed 32-bit number). An expiry read
 // from a record must be capped at this value, because any program may have written the record.
 constexpr std::int64_t max_absolute_expiry = std::numeric_limits<std::int32_t>::max();
-constexpr std::time_t max_ttl = 2'592'000;  // memcached treats a higher expiry as an absolute time.
 
 }  // namespace
 
@@ -121,7 +120,7 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
 
 std::int64_t ServerClock::lease_end_time(std::chrono::milliseconds lease) const {
   const std::time_t end = expiry(lease);
-  return end > max_ttl ? end : 0;
+  return end > max_ttl.count() ? end : 0;
 }
 
 std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& lifetime) const {
@@ -130,7 +129,7 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   if (Entry* const entry = lifetime.holder.empty() ? nullptr : record.find(lifetime.holder)) {
     entry->end = end = lease_end_time(lifetime.lease);
   }
-  if (item_expiry > max_ttl) {
+  if (item_expiry > max_ttl.count()) {
     // The item must not expire before the lease does, but the clock may have advanced between the
     // calls to expiry() and lease_end_time().
     item_expiry = std::max(item_expiry, static_cast<std::time_t>(end));
@@ -145,7 +144,7 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
 
   // A TTL of 0 would mean no expiry, and memcached cannot express one of more than 30 days.
   const std::int64_t ttl = std::max<std::int64_t>(record.expiry - min_wall_clock_seconds(), 1);
-  return ttl <= max_ttl ? static_cast<std::time_t>(ttl) : item_expiry;
+  return ttl <= max_ttl.count() ? static_cast<std::time_t>(ttl) : item_expiry;
 }
 
 std::chrono::seconds ServerClock::time_left(std::int64_t end) const {

@@ -53,7 +53,7 @@ class Contender {
   /// WouldDeadlock.
   AttemptResult try_acquire(QueueJoinPolicy queue_join_policy);
   /// Takes over the lock that a holder in this process has handed over.
-  AttemptResult accept_hand_over(Handoff handoff);
+  AttemptResult accept_handoff(Handoff handoff);
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept {
     return entry_.writer.lock_request();
@@ -129,7 +129,7 @@ class Contender {
   RestartCheck restart_check_{entry_};
   HomeServers home_servers_;        // matters only during a server list change
   ExpiredEntries expired_entries_;  // the expired entries ahead of ours
-  Cohort cohort_;                   // counts hand-overs between threads of this process
+  Cohort cohort_;                   // counts handoffs between threads of this process
 
   // Whether a request failed while we were queued, and so may still reach the server. If so, we
   // confirm a grant before relying on it, because a delayed refresh of our queue entry could

@@ -222,7 +222,7 @@ AttemptResult Contender::process_response(Response response) {
     if (!response.snapshot.lock) {
       entry_.new_acquisition_id();
       if (should_assume_out_of_memory(routed_lock(), add_retries++))
-        raise_out_of_memory(server, spec().key);
+        throw_out_of_memory(server, spec().key);
       response = entry_.writer.add();
       continue;
     }
@@ -367,10 +367,10 @@ AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, R
 
   // To be fair to other processes, a cohort of our threads may hand the lock over only for a
   // limited time after `cohort_.since`. That period normally begins with the lease. It begins now
-  // if the grant is unconfirmed or if hand-overs need no request (may_reuse_entry()), so that the
+  // if the grant is unconfirmed or if handoffs need no request (may_reuse_entry()), so that the
   // time before the grant reached us does not count against it.
   const bool starts_cohort_at_send_time = confirmed && !spec().may_reuse_entry();
-  if (cohort_.hand_over_count == 0)
+  if (cohort_.handoff_count == 0)
     cohort_.since = starts_cohort_at_send_time ? lease_start : Clock::now();
 
   // The server metadata was read together with the record. It shows whether all clients use our
@@ -471,7 +471,7 @@ void Contender::throw_if_modes_conflict(const Record& record) {
   if (is_mode_compatible(record, lock_request())) return;
   if (entry_.is_in_record) remove_queue_entry({routed_lock(), entry_.writer.take_acquisition_id()});
   entry_.forget();
-  raise_mode_conflict(record, lock_request());
+  throw_mode_conflict(record, lock_request());
 }
 
 bool Contender::can_join_current_holders(const Record& record) const {
@@ -610,12 +610,12 @@ bool Contender::must_confirm_before_use() const {
   return !can_renew(routed_lock());
 }
 
-AttemptResult Contender::accept_hand_over(Handoff handoff) {
+AttemptResult Contender::accept_handoff(Handoff handoff) {
   handoff.snapshot.matches_sent_value = false;  // our `entry_.writer` did not send this record
   entry_.dequeue_async();
 
   // The previous holder passed on its own entry and lease, so no request is needed. The lease must
-  // be checked again, because this thread may have stalled since the hand-over.
+  // be checked again, because this thread may have stalled since the handoff.
   if (handoff.reused_grant) {
     if (!handoff.reused_grant->is_nearly_expired()) return std::move(*handoff.reused_grant);
     handoff.reused_grant->remove_now();

@@ -23,7 +23,7 @@ class UnreadableItem final : public ServerError {
 };
 
 /// Throws UnreadableItem, which says what the item seems to be.
-[[noreturn]] void raise_unreadable_item(const Key& key, const Server& server,
+[[noreturn]] void throw_unreadable_item(const Key& key, const Server& server,
                                         std::string_view value);
 
 }  // namespace memcachedlock::detail

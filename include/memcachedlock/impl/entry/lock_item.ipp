@@ -10,7 +10,7 @@ std::optional<Record> parse_record(const std::optional<Item>& item, std::string_
                       : Record::parse(item->value, removed_id);
 }
 
-void raise_unreadable_item(const Key& key, const Server& server, std::string_view value) {
+void throw_unreadable_item(const Key& key, const Server& server, std::string_view value) {
   if (Record::is_of_another_version(value)) {
     throw UnreadableItem(
         fmt::format(

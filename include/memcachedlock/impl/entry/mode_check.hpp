@@ -35,7 +35,7 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
 }
 
 /// Throws the error of an acquire that may not wait: WouldDeadlock or SlotsDiffer.
-[[noreturn]] inline void raise_mode_conflict(const Record& record,
+[[noreturn]] inline void throw_mode_conflict(const Record& record,
                                              const LockRequest& lock_request) {
   assert(!is_mode_compatible(record, lock_request));
   const Capacity holder_capacity = record.entries.front().capacity;

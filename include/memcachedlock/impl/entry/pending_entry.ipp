@@ -121,10 +121,10 @@ Record PendingEntry::parse_response(Response& response) {
   if (!record) {
     forget();
     lock()->stats.forget_item_is_lock_record();
-    raise_unreadable_item(lock()->key, lock().server(), snapshot.lock->value);
+    throw_unreadable_item(lock()->key, lock().server(), snapshot.lock->value);
   }
 
-  if (snapshot.lock->cas.id == 0) raise_no_cas(lock().server(), lock()->key);
+  if (snapshot.lock->cas.id == 0) throw_no_cas(lock().server(), lock()->key);
 
   // A record that we have just written ourselves says nothing about other clients.
   if (!snapshot.matches_sent_value) {

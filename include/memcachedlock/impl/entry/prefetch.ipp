@@ -19,7 +19,7 @@ std::exception_ptr current_exception_for_key(const Key& key) noexcept try {
   try {
     throw;
   } catch (const Error& error) {
-    SharedFailure::of(error).raise(key.text());
+    SharedFailure::of(error).throw_error(key.text());
   }
 } catch (...) {
   return std::current_exception();

@@ -15,6 +15,6 @@ void prepare_renewal(const RoutedLock& lock);
 [[nodiscard]] bool can_renew(const RoutedLock& lock);
 /// Throws Unavailable to report that the lock was not acquired because the thread that renews its
 /// lease could not be started.
-[[noreturn]] void raise_no_renewal_thread(const RoutedLock& lock, const std::system_error& error);
+[[noreturn]] void throw_no_renewal_thread(const RoutedLock& lock, const std::system_error& error);
 
 }  // namespace memcachedlock::detail

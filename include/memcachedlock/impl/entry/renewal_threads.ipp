@@ -7,7 +7,7 @@
 
 namespace memcachedlock::detail {
 
-void raise_no_renewal_thread(const RoutedLock& lock, const std::system_error& error) {
+void throw_no_renewal_thread(const RoutedLock& lock, const std::system_error& error) {
   throw Unavailable(fmt::format("\"{}\" was not acquired: cannot create the thread that renews its "
                                 "lease ({}); raise the thread limit",
                                 lock->key.text(), error.what()),
@@ -19,7 +19,7 @@ void prepare_renewal(const RoutedLock& lock) {
     lock.server().prepare_renewal(lock->key);
     Scheduler::for_callbacks().prepare();
   } catch (const std::system_error& error) {
-    raise_no_renewal_thread(lock, error);
+    throw_no_renewal_thread(lock, error);
   }
 }
 

@@ -38,7 +38,7 @@ std::optional<BlockedByGuard> RestartCheck::after_response(Response& response) {
     if (!may_be_new_cache_generation) return std::nullopt;
     response = entry_.writer.read_with_metadata();
   }
-  raise_out_of_memory(entry_.lock().server(), entry_.lock()->key);
+  throw_out_of_memory(entry_.lock().server(), entry_.lock()->key);
 }
 
 bool RestartCheck::may_have_restarted(const Snapshot& snapshot) const {

@@ -50,7 +50,7 @@ struct ReleaseCall : ReplicaCall {
   bool was_held = false;                 ///< The lease was still valid when the release began.
   bool had_first_lease_expired = false;  ///< The provisional lease had expired.
   bool should_stay_reserved = false;     ///< The key must stay reserved for LockOptions::at_least.
-  bool is_handed_over = false;           ///< The next thread of this process now holds the lock.
+  bool is_handed_off = false;            ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
   std::string error;  ///< The reason if the outcome is `unavailable`.
 };
@@ -120,7 +120,7 @@ class SingleLease final : public KeyLease {
   void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
   static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);
-  void remove_or_hand_over(ReleaseCall& call, Await await) noexcept;
+  void remove_or_handoff(ReleaseCall& call, Await await) noexcept;
   void conclude_release(ReleaseCall& call);
 
   void stop_background_work() noexcept;

@@ -1,7 +1,7 @@
 // Manages a held key from its grant to its release (PROTOCOL.md, "Extend and release").
 //
 // release() receives the keys at one server, usually just one. end_lease_locally() ends the lease
-// locally. remove_or_hand_over() then passes the lock to a waiting thread, or has the HeldEntry
+// locally. remove_or_handoff() then passes the lock to a waiting thread, or has the HeldEntry
 // remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 #include "single_lease.hpp"
 
@@ -18,7 +18,7 @@
 #include "../entry/removal.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/start_order.hpp"
-#include "hand_over.hpp"
+#include "hand_off.hpp"
 #include "min_lock_time.hpp"
 
 namespace memcachedlock::detail {
@@ -73,7 +73,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   if (calls.size() > 2) remove_in_batches(calls, options.await);
 
   for (ReleaseCall& call : calls) {
-    if (!call.outcome) call.replica->remove_or_hand_over(call, options.await);
+    if (!call.outcome) call.replica->remove_or_handoff(call, options.await);
     call.replica->conclude_release(call);
   }
   retry_failed_reservations(calls);
@@ -103,20 +103,20 @@ void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
   }
 }
 
-void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept try {
+void SingleLease::remove_or_handoff(ReleaseCall& call, Await await) noexcept try {
   const MutexLock lock(mutex_);
 
-  // A valid lease has two fast paths: a hand-over to a waiting thread of this process, and a
+  // A valid lease has two fast paths: a handoff to a waiting thread of this process, and a
   // release that does not wait for the response. Neither applies while a server list change gives
   // the lease two entries.
   if (call.was_held && entries_.has_only_first_entry()) {
     HeldEntry& held_entry = first_entry();
     const MutexLock entry_lock(held_entry.mutex);
-    call.is_handed_over = hand_over(held_entry, renewal_policy(), cohort_);
-    const bool may_release_without_waiting = !call.is_handed_over && await == Await::if_contended;
+    call.is_handed_off = hand_off(held_entry, renewal_policy(), cohort_);
+    const bool may_release_without_waiting = !call.is_handed_off && await == Await::if_contended;
     const bool was_release_sent =
         may_release_without_waiting && held_entry.try_release_without_waiting();
-    if (call.is_handed_over || was_release_sent) {
+    if (call.is_handed_off || was_release_sent) {
       call.outcome = Release::released;
       return;
     }
@@ -156,7 +156,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
       call.had_first_lease_expired && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_lost_key) call.outcome = Release::lost;
   routed_lock().server().note_release();
-  if (!call.is_handed_over) LocalQueue::wake(spec());
+  if (!call.is_handed_off) LocalQueue::wake(spec());
 
   if (call.outcome == Release::lost) {
     entries_.remove_all_but_first_async();

@@ -44,7 +44,7 @@ class LoopAcquire final : public BackgroundOperation {
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (overloaded_lock_ && throws_if_not_acquired_) raise_overloaded(*overloaded_lock_);
+    if (overloaded_lock_ && throws_if_not_acquired_) throw_overloaded(*overloaded_lock_);
     if (overloaded_lock_) return std::nullopt;
 
     try {
@@ -57,7 +57,7 @@ class LoopAcquire final : public BackgroundOperation {
     if (acquire_.has_succeeded()) {
       new_hold_.commit();
     } else if (throws_if_not_acquired_) {
-      raise_timed_out(acquire_.blocking_lock());
+      throw_timed_out(acquire_.blocking_lock());
     }
     return std::nullopt;
   }
@@ -196,8 +196,8 @@ AsyncOperation::AsyncOperation(std::shared_ptr<Task> task) : task_(std::move(tas
 AsyncOperation::~AsyncOperation() = default;
 void AsyncOperation::start() { task_->start(); }
 void AsyncOperation::cancel() noexcept { task_->cancel(); }
-void AsyncOperation::forsake() noexcept { task_->forsake(); }
-void AsyncOperation::abandon() noexcept { task_->abandon(); }
+void AsyncOperation::abandon_without_waiting() noexcept { task_->abandon_without_waiting(); }
+void AsyncOperation::abandon_and_wait() noexcept { task_->abandon_and_wait(); }
 
 AsyncAcquire::AsyncAcquire(LockRef lock, std::optional<std::chrono::nanoseconds> limit, Done done)
     : AsyncOperation(std::make_shared<Task>()) {

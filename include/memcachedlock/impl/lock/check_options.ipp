@@ -5,6 +5,7 @@
 #include <chrono>
 #include <string_view>
 
+#include "../base/max_ttl.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
@@ -17,7 +18,7 @@ using std::chrono::milliseconds;
 
 // memcached interprets a TTL of more than 30 days as an absolute time. Rounding a lease duration up
 // to a TTL may add 2 s, so the limit is 2 s lower.
-constexpr milliseconds max_lease_duration = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
+constexpr milliseconds max_lease_duration = max_ttl - std::chrono::seconds(2);
 // LockOptions::note must be short, because it is stored in each holder's and waiter's entry, and
 // every waiter reads the whole record.
 constexpr std::size_t max_note_size = 200;

@@ -212,7 +212,7 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
     const auto failed_wait = std::exchange(state->failed_wait, std::nullopt);
     if (!has_used_up_max_wait(*failed_wait, requested_keys)) return OuterWait::now;
     raise_if_any_guarded(contended);
-    raise_timed_out(contended.core().routed_lock());
+    throw_timed_out(contended.core().routed_lock());
   }
 
   // The application's transaction body may catch TimedOut or Cancelled in order to skip a contended

@@ -231,7 +231,7 @@ class HoldTable::WaitForOtherThreads final : public Operation {
       return std::nullopt;
     }
     const RoutedLock lock(new_hold_.keys_.specs[0]);
-    if (cancelled) raise_cancelled(lock);
+    if (cancelled) throw_cancelled(lock);
     if (wait_.has_deadline_passed()) return std::nullopt;
     return NextStep{wait_.next_check(Clock::time_point::max()), &lock.server()};
   }

@@ -66,7 +66,7 @@ class LockCore {
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
-  enum class OnOverload { raise, fail_as_if_contended };
+  enum class OnOverload { throw_error, fail_as_if_contended };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(AccessMode access, WaitTimeout limit,
                                                   const std::stop_token& stop,

@@ -32,7 +32,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-[[noreturn]] void raise_not_held(const LockSpec& spec) {
+[[noreturn]] void throw_not_held(const LockSpec& spec) {
   throw std::system_error(std::make_error_code(std::errc::operation_not_permitted),
                           fmt::format("memcachedlock: \"{}\" is not held", spec.key.text()));
 }
@@ -42,13 +42,14 @@ namespace {
 // Acquire
 
 void LockCore::lock(AccessMode access, const std::stop_token& stop) {
-  const auto blocking_lock = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
+  const auto blocking_lock =
+      acquire(access, max_wait_of(keys_->first()), stop, OnOverload::throw_error);
   if (!blocking_lock) return;
 
   // On one of the library's background threads, the acquire fails instead of waiting, because that
   // same thread may be needed to renew the current holder's lease.
-  if (Scheduler::is_background()) raise_would_deadlock(*blocking_lock);
-  raise_timed_out(*blocking_lock);
+  if (Scheduler::is_background()) throw_would_deadlock(*blocking_lock);
+  throw_timed_out(*blocking_lock);
 }
 
 bool LockCore::try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop) {
@@ -56,7 +57,7 @@ bool LockCore::try_lock(AccessMode access, WaitTimeout limit, const std::stop_to
 }
 
 bool LockCore::lock_within(WaitTimeout limit, const std::stop_token& stop) {
-  return !acquire(AccessMode::as_configured, limit, stop, OnOverload::raise);
+  return !acquire(AccessMode::as_configured, limit, stop, OnOverload::throw_error);
 }
 
 bool lock_within(LockRef lock, LockCore::WaitTimeout limit, const std::stop_token& stop) {
@@ -65,7 +66,7 @@ bool lock_within(LockRef lock, LockCore::WaitTimeout limit, const std::stop_toke
 
 void raise_if_any_guarded(LockRef lock) {
   for (const SharedSpec& spec : lock.core().keys()->specs)
-    raise_if_blocked_by_restart_guard(RoutedLock(spec));
+    throw_if_blocked_by_restart_guard(RoutedLock(spec));
 }
 
 std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit,
@@ -77,7 +78,7 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
   HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
   if (auto overloaded_lock = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
-    if (on_overload == OnOverload::raise) raise_overloaded(*overloaded_lock);
+    if (on_overload == OnOverload::throw_error) throw_overloaded(*overloaded_lock);
     return overloaded_lock;
   }
 
@@ -87,7 +88,7 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
   const auto give_up = [&](RoutedLock blocking_lock) {
     // An acquire without a timeout can fail only on one of the library's background threads, which
     // are not allowed to wait for a lock.
-    if (!limit) raise_would_deadlock(blocking_lock);
+    if (!limit) throw_would_deadlock(blocking_lock);
     return blocking_lock;
   };
   std::optional<DeferredOutcomes> outcomes;
@@ -165,7 +166,7 @@ void LockCore::unlock() noexcept {
 
 DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode) {
   auto detached_hold = holds_.leave(*keys_, thread, release_mode);
-  if (!detached_hold) raise_not_held(keys_->first());
+  if (!detached_hold) throw_not_held(keys_->first());
   return *std::move(detached_hold);
 }
 
@@ -221,7 +222,7 @@ void LockCore::waive_at_least() noexcept {
 
 SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread) const {
   return holds_.visit(thread, HoldFilter::own_or_transferred, [&](const LockHold* hold, bool) {
-    if (hold == nullptr || hold->is_inherited()) raise_not_held(keys_->first());
+    if (hold == nullptr || hold->is_inherited()) throw_not_held(keys_->first());
     SmallArray<std::shared_ptr<KeyLease>> key_leases(hold->keys.size());
     std::ranges::transform(hold->keys, key_leases.begin(), [](const KeyHold& key) {
       return key.is_locked() ? key.lease : nullptr;

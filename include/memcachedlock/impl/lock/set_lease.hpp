@@ -49,6 +49,6 @@ class SetLease final : public LeaseView {
 };
 
 /// Throws InvalidKey for a key that is not part of the lease or set.
-[[noreturn]] void raise_unknown_key(std::string_view key);
+[[noreturn]] void throw_unknown_key(std::string_view key);
 
 }  // namespace memcachedlock::detail

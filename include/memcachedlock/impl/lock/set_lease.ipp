@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-void raise_unknown_key(std::string_view key) {
+void throw_unknown_key(std::string_view key) {
   const Key unknown_key({}, {}, key);
   throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", unknown_key.text()),
                    unknown_key.text());
@@ -45,7 +45,7 @@ FencingToken SetLease::token_of(std::string_view key) const {
       return key_with_lease.lease ? key_with_lease.lease->single_fencing_token()
                                   : token_for_unheld_keys_;
   }
-  raise_unknown_key(key);
+  throw_unknown_key(key);
 }
 
 std::map<std::string, FencingToken> SetLease::fencing_tokens() const {

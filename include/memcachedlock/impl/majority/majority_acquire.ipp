@@ -66,7 +66,7 @@ void MajorityAcquire::reset_after_fork() noexcept {
 }
 
 std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
-  if (cancelled) raise_cancelled(blocking_lock_);
+  if (cancelled) throw_cancelled(blocking_lock_);
   if (reenter() == Reentry::entered) return std::nullopt;
   auto next_step = continue_round();
   if (!next_step) return std::nullopt;
@@ -195,7 +195,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
   } catch (const std::exception& error) {
     lease->remove_async();
     if (const auto* const thread_error = dynamic_cast<const std::system_error*>(&error))
-      raise_no_renewal_thread(lock_, *thread_error);
+      throw_no_renewal_thread(lock_, *thread_error);
     throw;
   }
   succeed(lease);

@@ -41,6 +41,6 @@ class Descriptor {
 std::string explain_errno(int error);
 bool is_out_of_descriptors(int error);
 /// Throws the Failure for an `errno`.
-[[noreturn]] void raise_errno(int error);
+[[noreturn]] void throw_errno(int error);
 
 }  // namespace memcachedlock::detail

@@ -61,7 +61,7 @@ std::string explain_errno(int error) {
 
 bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
 
-void raise_errno(int error) {
+void throw_errno(int error) {
   throw Failure(
       errno_means_not_listening(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
       explain_errno(error));
@@ -72,7 +72,7 @@ Descriptor Descriptor::placeholder() {
 }
 
 Descriptor::Descriptor(int fd) : fd_(fd) {
-  if (fd < 0) raise_errno(errno);
+  if (fd < 0) throw_errno(errno);
 }
 
 Descriptor::~Descriptor() {
@@ -92,14 +92,14 @@ void Descriptor::wait(short events, Clock::time_point deadline) const {
     const auto poll_timeout = std::min<std::chrono::milliseconds>(remaining, max_sleep);
     const int ready_count = poll(&poll_entry, 1, static_cast<int>(poll_timeout.count()));
     if (ready_count > 0) return;
-    if (ready_count < 0 && errno != EINTR) raise_errno(errno);
+    if (ready_count < 0 && errno != EINTR) throw_errno(errno);
   }
 }
 
 void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const {
   while (!bytes.empty()) {
     const ssize_t bytes_sent = ::send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (bytes_sent < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
+    if (bytes_sent < 0 && errno != EINTR && errno != EAGAIN) throw_errno(errno);
     bytes.remove_prefix(static_cast<std::size_t>(std::max<ssize_t>(bytes_sent, 0)));
     if (!bytes.empty()) wait(POLLOUT, deadline);
   }
@@ -108,7 +108,7 @@ void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const 
 bool Descriptor::receive_now(std::string& bytes) const {
   std::array<char, 16'384> buffer;  // NOLINT(*-member-init): only what was received is read
   const ssize_t count = recv(fd_, buffer.data(), sizeof buffer, 0);
-  if (count < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
+  if (count < 0 && errno != EINTR && errno != EAGAIN) throw_errno(errno);
   if (count > 0) bytes.append(buffer.data(), static_cast<std::size_t>(count));
   return count != 0;
 }

@@ -53,7 +53,7 @@ void keep_sasl_initialized() {
 
 /// Fails an authentication because the process is exiting. The Failure is of the timeout kind,
 /// because any other kind would trigger a diagnostic probe of the server and delay the exit.
-[[noreturn]] void raise_process_exiting() {
+[[noreturn]] void throw_process_exiting() {
   throw Failure(Failure::Kind::timeout,
                 "cannot authenticate while the process is exiting; stop the thread earlier");
 }
@@ -87,7 +87,7 @@ void OpenSslExitGuard::free_thread_state() const noexcept {
 }
 
 SaslExitGuard::SaslExitGuard() {
-  if (!openssl_guard_.is_usable()) raise_process_exiting();
+  if (!openssl_guard_.is_usable()) throw_process_exiting();
   // Check that file descriptors are available before SASL is initialized. Without them, SASL cannot
   // load its authentication plugins, and it never tries again.
   if (static std::atomic<bool> has_checked_descriptors{false}; !has_checked_descriptors) {
@@ -104,7 +104,7 @@ SaslExitGuard::SaslExitGuard() {
   // Check OpenSSL again, because its cleanup may have begun before our exit handler was registered.
   if ((!is_process_exiting || is_this_thread_exiting) && OpenSslExitGuard().is_usable()) return;
   --authentications_in_progress;
-  raise_process_exiting();
+  throw_process_exiting();
 }
 
 SaslExitGuard::~SaslExitGuard() { --authentications_in_progress; }

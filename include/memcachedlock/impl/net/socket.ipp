@@ -35,7 +35,7 @@ Descriptor connect_to(const sockaddr* address, socklen_t length, milliseconds li
   }
   // ECONNRESET means that the connection was established and then reset. Return the socket anyway,
   // so that the next read or write finds it closed, as if the reset had arrived a moment later.
-  if (error != 0 && error != ECONNRESET) raise_errno(error);
+  if (error != 0 && error != ECONNRESET) throw_errno(error);
   return new_socket;
 }
 

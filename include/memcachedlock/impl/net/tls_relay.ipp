@@ -55,7 +55,7 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
       listen(listener_.get(), SOMAXCONN) != 0 ||
       getsockname(listener_.get(), reinterpret_cast<sockaddr*>(&listen_address), &size) != 0 ||
       control_epoll(epoll_, EPOLL_CTL_ADD, listener_.get(), EPOLLIN) != 0) {
-    raise_errno(errno);
+    throw_errno(errno);
   }
   port_ = ntohs(listen_address.sin_port);
 }
@@ -196,7 +196,7 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   // Poll at least once before checking the deadline. If the process was paused, the deadline may
   // have passed although the response has arrived.
   for (milliseconds remaining = limit; !is_done && !has_stopped_.load();) {
-    if (remaining.count() <= 0) raise_no_response(limit);
+    if (remaining.count() <= 0) throw_no_response(limit);
     std::array poll_entries{pollfd{libmemcached_socket_.get(), POLLIN, 0},
                             pollfd{server_socket_.descriptor(), POLLIN, 0}};
     poll(poll_entries.data(), poll_entries.size(), static_cast<int>(remaining.count()));

@@ -47,7 +47,7 @@ class TlsSession {
   struct FreeSsl {
     void operator()(ssl_st* ssl) const noexcept;
   };
-  [[noreturn]] void raise_tls_failure() const;
+  [[noreturn]] void throw_tls_failure() const;
 
   const std::string server_name_;
   // The subject of the CA that failed verification. `ssl_` holds a pointer to this member.

@@ -156,7 +156,7 @@ TlsSession::TlsSession(const TlsOptions& tls) : server_name_(tls.server_name) {
   }
 }
 
-void TlsSession::raise_tls_failure() const {
+void TlsSession::throw_tls_failure() const {
   if (const long verify_result = SSL_get_verify_result(ssl_.get()); verify_result != X509_V_OK) {
     throw Failure(
         Failure::Kind::misconfigured,
@@ -184,7 +184,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
   while ((count = SSL_read(ssl, plaintext_buffer.data(), plaintext_buffer.size())) > 0)
     text.append(plaintext_buffer.data(), static_cast<std::size_t>(count));
   const int ssl_error = SSL_get_error(ssl, count);
-  if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) raise_tls_failure();
+  if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) throw_tls_failure();
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
     // If this host's OpenSSL configuration allows anonymous ciphers, a handshake can succeed
     // without any certificate. Reject such a session, because the server has not been verified.
@@ -201,7 +201,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
 void TlsSession::encrypt(std::string_view text) {
   const CheckedOpenSslScope openssl_scope;
   const int size = static_cast<int>(text.size());
-  if (size > 0 && SSL_write(ssl_.get(), text.data(), size) != size) raise_tls_failure();
+  if (size > 0 && SSL_write(ssl_.get(), text.data(), size) != size) throw_tls_failure();
 }
 
 std::string TlsSession::take_output() {

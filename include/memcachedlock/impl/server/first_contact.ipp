@@ -46,7 +46,7 @@ std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std:
       call_ended_.wait_until(mutex_, deadline);
     if (current_call_ == other_call) break;
     if (other_call->has_succeeded) return nullptr;
-    if (other_call->unavailable_error) other_call->unavailable_error->raise(key);
+    if (other_call->unavailable_error) other_call->unavailable_error->throw_error(key);
   }
   // This thread may be replacing one that took too long. Wake the threads that are waiting for that
   // one, so that they wait for this thread instead.

@@ -23,7 +23,7 @@ void ServerHealth::throw_if_shared_failure(std::string_view key) const {
     const MutexLock lock(atfork_mutex);
     failure = shared_failure_;
   }
-  failure->raise(std::string(key));
+  failure->throw_error(std::string(key));
 }
 
 }  // namespace memcachedlock::detail

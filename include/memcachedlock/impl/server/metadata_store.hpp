@@ -61,15 +61,15 @@ constexpr std::size_t max_excerpt_size = 120;
 /// Returns the first `max_excerpt_size` bytes of `text`, with invisible characters escaped.
 std::string printable_excerpt(std::string_view text);
 /// Throws the ServerError for server metadata that this version cannot parse.
-[[noreturn]] void raise_unrecognized_metadata(const Server& server, std::string_view text,
+[[noreturn]] void throw_unrecognized_metadata(const Server& server, std::string_view text,
                                               const Key& key);
 /// Throws the ServerError for a server that did not keep an item that was just stored. memcached
 /// allocates memory per slab class, so items of other sizes may still fit.
-[[noreturn]] void raise_out_of_memory(const Server& server, const Key& key);
+[[noreturn]] void throw_out_of_memory(const Server& server, const Key& key);
 /// Throws the ServerError for a server that did not keep its metadata item. Also opens the circuit
 /// breaker, because no key can be locked without the server metadata.
-[[noreturn]] void raise_metadata_not_stored(Server& server, const Key& key);
+[[noreturn]] void throw_metadata_not_stored(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.
-[[noreturn]] void raise_no_cas(Server& server, const Key& key);
+[[noreturn]] void throw_no_cas(Server& server, const Key& key);
 
 }  // namespace memcachedlock::detail

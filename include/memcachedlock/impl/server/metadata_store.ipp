@@ -115,15 +115,15 @@ void remove_metadata(Server& server, std::string_view key) {
   });
 }
 
-void raise_out_of_memory(const Server& server, const Key& key) {
+void throw_out_of_memory(const Server& server, const Key& key) {
   throw ServerError(fmt::format("{} does not retain stored items: its memory may be full (-M), or "
                                 "items may be evicted immediately; give it more memory (-m)",
                                 server.name()),
                     key.text(), server.name());
 }
 
-void raise_metadata_not_stored(Server& server, const Key& key) try {
-  raise_out_of_memory(server, key);
+void throw_metadata_not_stored(Server& server, const Key& key) try {
+  throw_out_of_memory(server, key);
 } catch (const ServerError& error) {
   // Open the breaker, because otherwise every call would try to initialize the server again.
   server.open_breaker(CircuitBreaker::State::refusing, error);
@@ -155,7 +155,7 @@ void update_metadata(Server& server, const Key& key,
     ServerMetadata metadata = *stored_metadata->parsed;
     change(metadata);
     if (metadata == *stored_metadata->parsed) return;
-    if (tries == max_tries) raise_metadata_not_stored(server, key);
+    if (tries == max_tries) throw_metadata_not_stored(server, key);
     if (Clock::now() > deadline) {
       throw Unavailable(fmt::format("{} responds too slowly", server.name()), key.text(),
                         server.name());
@@ -175,7 +175,7 @@ std::string printable_excerpt(std::string_view text) {
   return escape_invisible(text.substr(0, max_excerpt_size));
 }
 
-void raise_unrecognized_metadata(const Server& server, std::string_view text, const Key& key) {
+void throw_unrecognized_metadata(const Server& server, std::string_view text, const Key& key) {
   throw ServerError(
       fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
@@ -185,7 +185,7 @@ void raise_unrecognized_metadata(const Server& server, std::string_view text, co
       key.text(), server.name());
 }
 
-void raise_no_cas(Server& server, const Key& key) {
+void throw_no_cas(Server& server, const Key& key) {
   const ServerError error(fmt::format("{} runs without compare-and-swap, so locks could not be "
                                       "released safely: start memcached without -C (--disable-cas)",
                                       server.name()),

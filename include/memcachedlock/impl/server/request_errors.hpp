@@ -24,9 +24,9 @@ class RequestErrors {
 
   [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
   /// Throws Unavailable or ServerError.
-  [[noreturn]] void raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
-                          std::string_view key) const;
-  [[noreturn]] void raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
+  [[noreturn]] void throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
+                                std::string_view key) const;
+  [[noreturn]] void throw_no_connection(std::string_view key, std::chrono::milliseconds waited,
                                         bool waited_for_handshake) const;
 
  private:

@@ -32,8 +32,8 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
                                                    : std::nullopt;
 }
 
-void RequestErrors::raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
-                          std::string_view key) const {
+void RequestErrors::throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
+                                std::string_view key) const {
   const auto server_error = [&](std::string_view text) {
     return ServerError(fmt::format("{} {}{}", server_name_, text, key_suffix_for_message(key)),
                        std::string(key), server_name_);
@@ -61,7 +61,7 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
                      std::string(key), server_name_);
 }
 
-void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
+void RequestErrors::throw_no_connection(std::string_view key, std::chrono::milliseconds waited,
                                         bool waited_for_handshake) const {
   if (waited_for_handshake) {
     throw unavailable(

@@ -54,7 +54,7 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
-/// In a hand-over, the next thread may reuse this lease's entry and its fencing token only if no
+/// In a handoff, the next thread may reuse this lease's entry and its fencing token only if no
 /// application code has seen that token. Calling use_full_length() on a provisional lease also
 /// prevents reuse, because it means that other code is about to rely on the lease.
 bool RenewalPolicy::is_entry_reusable() const {

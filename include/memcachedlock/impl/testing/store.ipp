@@ -1,5 +1,7 @@
 #include "store.hpp"
 
+#include "../base/max_ttl.hpp"
+
 namespace memcachedlock::model {
 
 Store::Store(StartupConfig startup)
@@ -41,8 +43,7 @@ StoreResult Store::write(Write request) {
       count("cas_badval");
       return StoreResult::exists;
   }
-  constexpr std::int64_t max_ttl_seconds = 2'592'000;
-  const bool is_relative = request.expiry > 0 && request.expiry <= max_ttl_seconds;
+  const bool is_relative = request.expiry > 0 && request.expiry <= detail::max_ttl.count();
   items_[request.key] = {std::move(request.value), request.flags,
                          request.expiry + (is_relative ? time_ : 0), ++last_cas_};
   return StoreResult::stored;

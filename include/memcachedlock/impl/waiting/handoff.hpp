@@ -15,10 +15,10 @@
 
 namespace memcachedlock::detail {
 
-/// Counts the consecutive hand-overs of a lock between threads of this process, and records when
+/// Counts the consecutive handoffs of a lock between threads of this process, and records when
 /// they began.
 struct Cohort {
-  unsigned hand_over_count = 0;
+  unsigned handoff_count = 0;
   Clock::time_point since = Clock::now();
 };
 

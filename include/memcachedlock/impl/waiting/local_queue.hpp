@@ -76,7 +76,7 @@ class LocalQueue::Waiter {
     /// The waiter's place in the queue in memcached, if no other waiter took it over.
     std::optional<QueueEntry> queue_entry;
     std::optional<QueueEntry>
-        unused_handed_over_lock;  ///< A lock that was handed to the waiter but never used.
+        unused_handed_off_lock;  ///< A lock that was handed to the waiter but never used.
   };
 
   /// `wake` is called whenever the sleep may have to end. It can run in any thread, with the
@@ -99,7 +99,7 @@ class LocalQueue::Waiter {
   void poll_after(Clock::duration pause);
   struct Sleep {
     std::optional<Clock::time_point> limit = {};
-    bool should_end_now = false;          ///< End the sleep now, unless a hand-over is in progress.
+    bool should_end_now = false;          ///< End the sleep now, unless a handoff is in progress.
     bool is_queued_in_memcached = false;  ///< The waiter has also joined the queue in memcached.
   };
   /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at

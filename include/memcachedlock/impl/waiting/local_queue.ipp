@@ -17,9 +17,9 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// How long the first waiter waits for a hand-over from a holder in this process. After that it
+// How long the first waiter waits for a handoff from a holder in this process. After that it
 // polls, because the holder may have lost the lock.
-constexpr milliseconds max_hand_over_wait{50};
+constexpr milliseconds max_handoff_wait{50};
 
 // An effectively unlimited sleep, for a waiter that relies on other threads to wake it.
 constexpr std::chrono::hours indefinite_sleep{24};
@@ -163,11 +163,11 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
   const MutexLock queue_lock(queue_->mutex_);
 
   // If a holder has already handed the lock to this waiter, return the lock so that the caller
-  // releases it. If a holder is still preparing the hand-over, its deliver() call will return
+  // releases it. If a holder is still preparing the handoff, its deliver() call will return
   // false.
   if (node_->state == Node::State::lock_delivered) {
     Handoff& handoff = node_->handoff;
-    entries_to_remove.unused_handed_over_lock = {
+    entries_to_remove.unused_handed_off_lock = {
         RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
         std::move(handoff.acquisition_id)};
   }
@@ -207,9 +207,9 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
 }
 
 void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
-  queue_->first_waiter_poll_at_ = Clock::now() + max_hand_over_wait;
+  queue_->first_waiter_poll_at_ = Clock::now() + max_handoff_wait;
 
-  // The next waiter does not have to wait for a hand-over if it can reenter or share the lock.
+  // The next waiter does not have to wait for a handoff if it can reenter or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
   const Capacity capacity = node_->lock_request.lock->capacity;
   if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();

@@ -156,7 +156,7 @@ using Entry = BasicEntry<std::string>;
 ///   +ENTRY            a holder in a new or compacted log; END is when its lease expires
 ///   *ENTRY            a waiter or an unconfirmed holder in a compacted log
 ///   =ID:END           renews the entry's lease or wait
-///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
+///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a handoff
 ///   -ID               releases the lock or leaves the queue
 ///   !ID:COUNT         another client removes the entry, if COUNT still matches
 ///   %ID:COUNT:END     reserves the lock for the entry's owner, if COUNT still matches

@@ -7,6 +7,7 @@
 #include <string>
 #include <utility>
 
+#include "../base/max_ttl.hpp"
 #include "words.hpp"
 
 namespace memcachedlock::detail {
@@ -105,7 +106,7 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
 using EntryView = BasicEntry<std::string_view>;
 
 bool parse_entry(std::string_view text, EntryView& entry) {
-  constexpr std::chrono::milliseconds max_lease = std::chrono::hours(24 * 30);
+  constexpr std::chrono::milliseconds max_lease = max_ttl;
   constexpr std::size_t max_address_length = 38;
   constexpr std::size_t max_owner_length = 66;  // the longest result of OwnerId::word()
   std::uint64_t lease = 0;
@@ -208,7 +209,7 @@ enum class LogOp : char {
   compacted_holder = '+',
   compacted_waiter = '*',
   renew = '=',
-  hand_over = '>',
+  handoff = '>',
   leave = '-',
   remove = '!',
   reserve = '%',
@@ -236,7 +237,7 @@ class LogReplayer {
  private:
   bool join(LogOp kind, std::string_view text);
   bool renew(std::string_view text);
-  bool hand_over(std::string_view text);
+  bool hand_off(std::string_view text);
   bool leave(std::string_view text);
   bool remove(std::string_view text);
   bool reserve(std::string_view text);
@@ -265,8 +266,8 @@ bool LogReplayer::apply(std::string_view log_op) {
       return join(kind, log_op);
     case LogOp::renew:
       return renew(log_op);
-    case LogOp::hand_over:
-      return hand_over(log_op);
+    case LogOp::handoff:
+      return hand_off(log_op);
     case LogOp::leave:
       return leave(log_op);
     case LogOp::remove:
@@ -332,14 +333,14 @@ bool LogReplayer::renew(std::string_view text) {
   return true;
 }
 
-bool LogReplayer::hand_over(std::string_view text) {
+bool LogReplayer::hand_off(std::string_view text) {
   const std::string_view id = next_field(text);
   EntryView next;
   if (id.empty() || !parse_entry(text, next)) return false;
   EntryView* const entry = find(id);
   if (entry == nullptr || !holds(*entry) || includes(next.acquisition_id)) return true;
 
-  // A hand-over replaces the holder's entry with `next`. Ignore it if either entry has a named
+  // A handoff replaces the holder's entry with `next`. Ignore it if either entry has a named
   // owner, because other processes of that owner may hold the lock too. Also ignore it if the lock
   // mode would change, because the new mode could conflict with the other current holders
   // (PROTOCOL.md, "Rules of releases").

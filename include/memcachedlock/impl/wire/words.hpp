@@ -7,6 +7,7 @@
 #include <optional>
 #include <string_view>
 
+#include "../base/max_ttl.hpp"
 #include "../base/text.hpp"
 
 namespace memcachedlock::detail {
@@ -31,7 +32,7 @@ inline std::optional<std::uint64_t> next_number(std::string_view& text) {
 /// Parses a lease duration. Rejects values that this library never writes, because any application
 /// could have stored the item.
 inline std::optional<std::chrono::milliseconds> next_lease_duration(std::string_view& text) {
-  constexpr std::chrono::milliseconds max_lease = std::chrono::hours(24 * 30);
+  constexpr std::chrono::milliseconds max_lease = max_ttl;
   const auto number = next_number(text);
   if (!number || *number > static_cast<std::uint64_t>(max_lease.count())) return {};
   return std::chrono::milliseconds(*number);

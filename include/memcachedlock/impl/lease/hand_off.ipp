@@ -1,4 +1,4 @@
-#include "hand_over.hpp"
+#include "hand_off.hpp"
 
 #include <cassert>
 #include <chrono>
@@ -22,11 +22,11 @@ using std::chrono::milliseconds;
 
 // These limit how often and for how long the threads of one process may pass a lock among
 // themselves while other processes wait, so that those processes do not starve.
-constexpr unsigned max_local_hand_overs = 8;
+constexpr unsigned max_local_handoffs = 8;
 constexpr milliseconds max_cohort_duration{50};
 
-bool has_reached_hand_over_limit(const Cohort& cohort) {
-  return cohort.hand_over_count >= max_local_hand_overs ||
+bool has_reached_handoff_limit(const Cohort& cohort) {
+  return cohort.handoff_count >= max_local_handoffs ||
          Clock::now() - cohort.since >= max_cohort_duration;
 }
 
@@ -37,9 +37,9 @@ bool has_reached_hand_over_limit(const Cohort& cohort) {
 /// not handed over, because the new reader would overtake waiting writers. Neither is a lock with a
 /// named owner, because other threads or processes with that owner name may depend on the holder's
 /// entry.
-bool may_hand_over(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
-                   const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
-  if (has_reached_hand_over_limit(cohort) && held_entry.record.waiters() != 0) return false;
+bool may_hand_off(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
+                  const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
+  if (has_reached_handoff_limit(cohort) && held_entry.record.waiters() != 0) return false;
   const RoutedLock& waiter_lock = next_waiter.lock_request().lock;
   if (waiter_lock.server().name() != held_entry.lock.server().name()) return false;
   // The waiter continues with the response that the holder gets, whose contents depend on the mode.
@@ -59,8 +59,8 @@ bool may_hand_over(const HeldEntry& held_entry, const LocalQueue::Claim& next_wa
 bool may_reuse_holder_entry(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
                             const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
   // Reusing the entry sends no request, so it cannot detect that other processes have started to
-  // wait. Stop after a limited number of hand-overs, so that those processes do not starve.
-  if (has_reached_hand_over_limit(cohort) || !may_hand_over(held_entry, next_waiter, cohort))
+  // wait. Stop after a limited number of handoffs, so that those processes do not starve.
+  if (has_reached_handoff_limit(cohort) || !may_hand_off(held_entry, next_waiter, cohort))
     return false;
 
   // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
@@ -98,7 +98,7 @@ Handoff make_handoff_reusing_entry(const HeldEntry& held_entry, const RoutedLock
               .started = held_entry.until.load() - held_entry.lease.load(),
               .lease = held_entry.lease.load(),
               .confirmed = false,
-              .cohort = {cohort.hand_over_count + 1, cohort.since}});
+              .cohort = {cohort.handoff_count + 1, cohort.since}});
   return handoff;
 }
 
@@ -144,7 +144,7 @@ Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_reque
 
 }  // namespace
 
-bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& cohort) {
+bool hand_off(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
   if (Scheduler::are_stopped_for_exit()) return false;
   // Do not hand over a lock that was reclaimed after a restart or flush. Other holders of a shared
@@ -165,7 +165,7 @@ bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort&
     return true;
   }
 
-  for (int tries = 0; tries < max_tries && may_hand_over(held_entry, *next_waiter, cohort);
+  for (int tries = 0; tries < max_tries && may_hand_off(held_entry, *next_waiter, cohort);
        ++tries) {
     const bool was_holder_only_entry = held_entry.record.entries.size() == 1;
     // Use a new acquisition id for each attempt. If the request gets no response, we remove the
@@ -178,10 +178,10 @@ bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort&
       const auto& new_record = handoff.record;
       if (new_record && new_record->holds(acquisition_id)) {
         // If no other process is waiting, none can starve, so restart the count and the timer that
-        // limit consecutive hand-overs within this process.
+        // limit consecutive handoffs within this process.
         const bool begins_cohort =
             lock_request.lock->may_reuse_entry() && new_record->waiters() == 0;
-        if (!begins_cohort) handoff.cohort = {cohort.hand_over_count + 1, cohort.since};
+        if (!begins_cohort) handoff.cohort = {cohort.handoff_count + 1, cohort.since};
 
         // If the waiting thread has given up in the meantime, remove the entry that was just
         // written for it, so that the lock passes to the next waiter.
@@ -194,7 +194,7 @@ bool hand_over(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort&
       // Another client has joined the queue or also holds the lock, so refresh the cached record.
       held_entry.record = *new_record;
       held_entry.cas = handoff.snapshot.lock->cas;
-      // With several entries, the hand-over is an append, which cannot conflict. It can only have
+      // With several entries, the handoff is an append, which cannot conflict. It can only have
       // failed because the memcached item is full, so a retry would not help.
       if (!was_holder_only_entry) return false;
     } catch (const std::exception&) {  // Includes std::bad_alloc.
