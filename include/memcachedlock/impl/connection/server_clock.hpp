@@ -98,9 +98,12 @@ class ServerClock {
   /// if it has expired.
   [[nodiscard]] std::chrono::seconds time_left(std::int64_t end) const;
 
-  /// Whether `expiry` has passed, judging by the time that the server last reported and the time
-  /// elapsed since. Does not contact the server.
-  [[nodiscard]] bool seems_expired(std::int64_t expiry) const;
+  /// Returns the time that the server last reported plus the whole seconds elapsed since, or -1
+  /// before the first reading. Does not contact the server.
+  [[nodiscard]] std::int64_t approximate_time() const;
+  [[nodiscard]] bool seems_expired(std::int64_t expiry) const {
+    return approximate_time() >= expiry;
+  }
 
   /// Returns an upper bound on the server's current time, in seconds.
   [[nodiscard]] std::int64_t max_current_time() const;

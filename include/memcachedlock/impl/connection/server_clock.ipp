@@ -151,14 +151,12 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
   return std::chrono::seconds(std::max<std::int64_t>(end - max_current_time(), 0));
 }
 
-bool ServerClock::seems_expired(std::int64_t expiry) const {
-  if (!uses_readings()) return min_wall_clock_seconds() >= expiry;
+std::int64_t ServerClock::approximate_time() const {
+  if (!uses_readings()) return min_wall_clock_seconds();
   const MutexLock lock(atfork_mutex);
-  if (last_reading_sent_at_ == Clock::time_point::min()) return false;
+  if (last_reading_sent_at_ == Clock::time_point::min()) return -1;
   const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);
-  // Compare in seconds, because any program may have written `expiry` and a conversion to
-  // nanoseconds could overflow.
-  return last_reading_.time + elapsed.count() >= expiry;
+  return last_reading_.time + elapsed.count();
 }
 
 std::int64_t ServerClock::max_current_time() const {

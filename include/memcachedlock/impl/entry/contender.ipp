@@ -438,8 +438,8 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
   const bool defers_to_earlier_waiters =
       state.position || last_read_result_ == LastReadResult::full;
   expired_entries_.find(record, entry_.writer.acquisition_id(), defers_to_earlier_waiters);
-  state.has_expired_entries = expired_entries_.has_entries_to_remove();
-  if (!state.has_expired_entries && !expired_entries_.has_seen_expired_entries())
+  state.has_expired_entries = !expired_entries_.decision().removals.empty();
+  if (!state.has_expired_entries && !expired_entries_.decision().deferring_since)
     throw_if_modes_conflict(record);
   state.is_free = record.entries.empty();
   if (state.has_expired_entries || state.is_free) return state;
@@ -492,8 +492,8 @@ void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   // Other clients presume a waiter dead, and remove it, if it does not write to its entry within
   // `max_refresh_interval`. So refresh our entry after half of that time.
   if (state.position) {
-    const milliseconds max_refresh_interval =
-        std::min(entry_.queue_wait.entry_lifetime(), expired_entries_.max_time_without_write());
+    const milliseconds max_refresh_interval = std::min(
+        entry_.queue_wait.entry_lifetime(), expired_entries_.decision().max_time_without_write);
     state.must_refresh_wait =
         needs_rewrite(record, routed_lock()) ||
         Clock::now() >= entry_.writer.last_write().started + max_refresh_interval / 2;
@@ -526,7 +526,7 @@ Response Contender::perform_action(Action action, const Record& record, Cas cas)
       expired_entries_.warn_if_holder_expired(record);
       if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(record, cas.id))
         return entry_.writer.replace(*std::move(pruned_record), cas);
-      return entry_.writer.append(expired_entries_.removal_log_ops());
+      return entry_.writer.append(expired_entries_.removal_log_ops(record));
     case Action::replace_empty_record:
       return entry_.writer.replace(record_of(lock_request(), entry_.writer.acquisition_id()), cas);
     case Action::dequeue:
@@ -553,7 +553,7 @@ Contended Contender::report_contention(Record record, const AcquireState& state,
 
   const bool is_notifiable = state.position && entry_.queue_wait.is_notifiable();
   Contended result{contention_of(record, state, Clock::now() - response.sent_at, is_notifiable)};
-  result.contention.latest_poll_time = expired_entries_.latest_poll_time();
+  result.contention.latest_poll_time = expired_entries_.decision().latest_poll_time;
   entry_.last_contended_record.emplace(std::move(record), response.snapshot.lock->cas);
   return result;
 }

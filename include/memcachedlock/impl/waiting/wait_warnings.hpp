@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
 /// Warns if this process has waited a long time for a holder whose lease has now expired.
-void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
+void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder, std::string_view reason,
                          Clock::duration waited) noexcept;
 
 /// Warns that the key has had a long queue of calls in this process for `time`.

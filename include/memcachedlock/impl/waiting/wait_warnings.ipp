@@ -49,15 +49,15 @@ void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
             lock->key.text(), holder.label(), warn_after.count(), advice);
 }
 
-void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
+void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder, std::string_view reason,
                          Clock::duration waited) noexcept {
   constexpr std::chrono::seconds warn_after{2};
   if (waited < warn_after || is_in_standby_scope) return;
   lock.warn(WarningKind::long_lease,
-            "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has expired; if that "
-            "process crashed or is hung, give {}",
+            "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has expired ({}); if "
+            "that process crashed or is hung, give {}",
             lock->key.text(), waited / std::chrono::milliseconds(1), holder.label(),
-            holder.lease.count(), advice_on_dead_holder(*lock, holder));
+            holder.lease.count(), reason, advice_on_dead_holder(*lock, holder));
 }
 
 void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexcept {
