@@ -124,7 +124,6 @@ struct HeldEntry {
   /// Whether the lock is being reclaimed after a restart or flush: the entry was written again, but
   /// is not yet known to be valid.
   std::atomic<bool> is_reclaiming{false};
-  std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;  ///< when the lease expires
 
   mutable Mutex mutex{Mutex::entry};

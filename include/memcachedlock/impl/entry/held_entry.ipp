@@ -102,7 +102,6 @@ HeldEntry::HeldEntry(Granted&& granted)
       // the meantime, which the restart guard ensures. A majority lock as a whole is always
       // guarded, so a replica may be reclaimed even if its own guard is turned off.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
-      lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
       cas(granted.cas),

@@ -82,23 +82,24 @@ bool may_reuse_holder_entry(const HeldEntry& held_entry, const LocalQueue::Claim
 /// Builds the result for a waiting thread that takes over the holder's entry unchanged. That thread
 /// inherits only the remaining lease time. Setting `confirmed` to false triggers an early
 /// background renewal, which gives the thread a full lease if it holds the lock for long.
-Handoff make_handoff_reusing_entry(const HeldEntry& held_entry, const RoutedLock& waiter_lock,
-                                   const Cohort& cohort) MCL_REQUIRES(held_entry.mutex) {
+Handoff make_handoff_reusing_entry(const HeldEntry& held_entry, milliseconds lease,
+                                   const RoutedLock& waiter_lock, const Cohort& cohort)
+    MCL_REQUIRES(held_entry.mutex) {
   Handoff handoff;
   handoff.server = &waiter_lock.server();
   handoff.acquisition_id = held_entry.acquisition_id;
-  handoff.reused_grant = std::make_shared<Granted>(
-      Granted{.lock = waiter_lock,
-              .acquisition_id = held_entry.acquisition_id,
-              .record = held_entry.record,
-              .cas = held_entry.cas,
-              .home = held_entry.home,
-              .incarnation = held_entry.cache_generation.incarnation,
-              .fencing_epoch = held_entry.fence.epoch,
-              .started = held_entry.until.load() - held_entry.lease.load(),
-              .lease = held_entry.lease.load(),
-              .confirmed = false,
-              .cohort = {cohort.handoff_count + 1, cohort.since}});
+  handoff.reused_grant =
+      std::make_shared<Granted>(Granted{.lock = waiter_lock,
+                                        .acquisition_id = held_entry.acquisition_id,
+                                        .record = held_entry.record,
+                                        .cas = held_entry.cas,
+                                        .home = held_entry.home,
+                                        .incarnation = held_entry.cache_generation.incarnation,
+                                        .fencing_epoch = held_entry.fence.epoch,
+                                        .started = held_entry.until.load() - lease,
+                                        .lease = lease,
+                                        .confirmed = false,
+                                        .cohort = {cohort.handoff_count + 1, cohort.since}});
   return handoff;
 }
 
@@ -156,7 +157,8 @@ bool hand_off(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& 
 
   const LockRequest& lock_request = next_waiter->lock_request();
   if (policy.is_entry_reusable() && may_reuse_holder_entry(held_entry, *next_waiter, cohort)) {
-    Handoff handoff = make_handoff_reusing_entry(held_entry, lock_request.lock, cohort);
+    Handoff handoff =
+        make_handoff_reusing_entry(held_entry, policy.current_length(), lock_request.lock, cohort);
     // Clear `is_needed`, so that the previous holder no longer renews or removes the entry.
     if (!held_entry.is_needed.exchange(false)) return false;
     if (!next_waiter->deliver(std::move(handoff)))

@@ -36,9 +36,6 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
-  /// Returns the most recent lease duration of the oldest entry that has not been dropped, or of
-  /// first() if all have been dropped.
-  [[nodiscard]] std::chrono::milliseconds last_lease_length() const noexcept;
   /// Returns whether first() is the lease's only remaining entry.
   [[nodiscard]] bool has_only_first_entry() const noexcept;
 

@@ -37,11 +37,6 @@ Clock::time_point JointEntries::valid_until() const noexcept {
   return has_needed_entry ? earliest_expiry : Clock::time_point{};
 }
 
-milliseconds JointEntries::last_lease_length() const noexcept {
-  const RenewedEntry* const oldest_entry = oldest_needed_entry();
-  return (oldest_entry != nullptr ? *oldest_entry : first_entry_).held_entry.lease.load();
-}
-
 bool JointEntries::has_only_first_entry() const noexcept {
   if (!first_entry_.held_entry.is_needed.load()) return false;
   for (const RenewedEntry* renewed_entry = first_entry_.next(); renewed_entry != nullptr;
@@ -219,7 +214,7 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   // a hung holder would keep the key for longer than allowed.
   const auto latest_allowed_expiry = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
-      std::min(lease_.next_lease_length(),
+      std::min(lease_.renewal_policy().next_length(),
                std::chrono::ceil<milliseconds>(latest_allowed_expiry - Clock::now()));
   auto second_grant =
       try_lock_at_other_home_server(RoutedLock(lock.spec(), second_home_server),
@@ -352,7 +347,7 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
   for (int tries = 0; tries < max_server_list_changes; ++tries) {
     // Read the lease duration under the mutex, because a background renewal may have increased it.
     std::unique_lock guard(renewed_entry.held_entry.mutex);
-    if (kind == RenewalKind::lease) length = lease_.next_lease_length();
+    if (kind == RenewalKind::lease) length = lease_.renewal_policy().next_length();
     Renewal renewal{&renewed_entry, LeaseRenewal(renewed_entry.held_entry, length, kind)};
     renew_in_shared_round_trips({&renewal}, Server::no_limit, max_tries);
     guard.unlock();

@@ -86,7 +86,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns the time at which the lease is declared lost. This is shortly before it expires, so
   /// that the holder can stop its work before another client acquires the lock.
   [[nodiscard]] Clock::time_point loss_deadline() const {
-    return held_until() - lease_loss_margin(last_lease_length());
+    return held_until() - lease_loss_margin(renewal_policy().current_length());
   }
 
   /// Returns whether loss_deadline() has passed.
@@ -120,14 +120,6 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
-  /// Returns the duration for which the lease was last granted or renewed. This can be less than
-  /// the full duration for a growing lease, for a grant that is not yet confirmed, and near the end
-  /// of `max_hold`.
-  [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
-  /// Returns the duration that a renewal would request now.
-  [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
-    return renewal_policy_.next_length(last_lease_length());
-  }
   /// Returns whether an unexposed lease was lost or given up before its `timeout` had elapsed.
   /// Either a provisional lease was not renewed in time (it lapsed), or a nested acquire released
   /// this lock so as not to hold it while waiting for another (it yielded).
@@ -192,7 +184,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   } self_wait;
 
  protected:
-  explicit KeyLease(RoutedLock lock);
+  KeyLease(RoutedLock lock, std::chrono::milliseconds granted_length);
 
   /// Called at each run of the watchdog, the background task that reports a loss. Returns when to
   /// run it next, or nullopt to stop it. Overrides may do additional work, but must not send

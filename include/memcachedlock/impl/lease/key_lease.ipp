@@ -32,9 +32,9 @@ constexpr const char* fail_open_timeout_advice =
 
 }  // namespace
 
-KeyLease::KeyLease(RoutedLock lock)
+KeyLease::KeyLease(RoutedLock lock, milliseconds granted_length)
     : lock_(std::move(lock)),
-      renewal_policy_(*lock_),
+      renewal_policy_(*lock_, granted_length),
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
@@ -122,7 +122,7 @@ void KeyLease::warn_if_lost() noexcept {
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
   return renewal_policy_.has_auto_renewal() &&
-         now + lease_loss_margin(last_lease_length()) >= renewal_policy_.limit();
+         now + lease_loss_margin(renewal_policy_.current_length()) >= renewal_policy_.limit();
 }
 
 const char* KeyLease::loss_advice() const noexcept {
@@ -137,7 +137,7 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_work_outlasted_lease)
     return spec().is_fail_open() ? fail_open_timeout_advice : short_lease_advice;
 
-  if (spec().has_growing_lease() && last_lease_length() < length) {
+  if (spec().has_growing_lease() && renewal_policy_.current_length() < length) {
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
            "pause of this process, or increase ZLockOptions::first_lease";
   }

@@ -97,9 +97,7 @@ class RenewedEntry final : public Scheduler::Task {
   /// end.
   [[nodiscard]] RenewedEntry* next() const noexcept { return next_for_lock_free_reads_.load(); }
   void append(std::unique_ptr<RenewedEntry> next) noexcept;
-  [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept {
-    return lease_.renewal_policy();
-  }
+  [[nodiscard]] RenewalPolicy& renewal_policy() const noexcept { return lease_.renewal_policy(); }
   [[nodiscard]] LeaseEntries& lease_entries() const noexcept { return lease_entries_; }
 
   /// Groups the scheduled renewals by server, so that those at one server share a round trip.

@@ -279,7 +279,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
     if (now >= next_renewal_at_ && now >= server_backoff_end) {
       // Do not renew past the renewal limit (such as the end of `max_hold`), or a hung holder would
       // keep the key for longer than allowed.
-      auto lease = lease_.next_lease_length();
+      auto lease = renewal_policy().next_length();
       if (needs_renewals)
         lease = std::min(lease, std::chrono::ceil<milliseconds>(renewal_limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(held_entry, lease, RenewalKind::lease)},
@@ -298,7 +298,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
 void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point batch_began_at) {
   held_entry.mutex.assert_held();
   const Renewal& renewal = attempt.renewal;
-  const milliseconds lease = held_entry.lease.load();
+  const milliseconds lease = renewal_policy().current_length();
   if (renewal.outcome == RenewalOutcome::lost && held_entry.is_needed.load()) lease_.mark_lost();
 
   if (renewal.outcome == RenewalOutcome::placement_check_failed) {
@@ -311,13 +311,13 @@ void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point 
     next_renewal_at_ = Clock::now() + std::clamp(lease / 50, min_retry_delay, milliseconds(500));
     attempt.should_emit_extended_event = false;
   } else if (attempt.error.empty()) {
-    next_renewal_at_ = batch_began_at + lease / 3;
+    next_renewal_at_ = batch_began_at + renewal.requests.lease() / 3;
     conflict_backoff_ = {};
   } else {
     // The previous lease is still valid, so retry at shorter intervals than usual.
     constexpr milliseconds min_backoff{5};
     const auto max_backoff =
-        std::clamp(lease_.next_lease_length() / 20, min_backoff, milliseconds(1'000));
+        std::clamp(renewal_policy().next_length() / 20, min_backoff, milliseconds(1'000));
     if (attempt.did_server_respond) {
       // If memcached stored the renewal but the item's TTL is too short for the whole new lease,
       // the lease is at least valid until the item expires.

@@ -108,9 +108,6 @@ class SingleLease final : public KeyLease {
  private:
   friend class Reservation;  // It moves the lease into and out of State::reserved.
 
-  [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
-    return entries_.last_lease_length();
-  }
   [[nodiscard]] std::shared_ptr<SingleLease> as_shared_ptr() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().held_entry; }
 

@@ -26,7 +26,9 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock), cohort_(granted.cohort), entries_(*this, std::move(granted)) {}
+    : KeyLease(granted.lock, granted.lease),
+      cohort_(granted.cohort),
+      entries_(*this, std::move(granted)) {}
 
 void SingleLease::add(Granted&& second_grant) {
   first_entry().fence = entries_.add(std::move(second_grant)).held_entry.fence;
@@ -326,7 +328,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   for (const RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
     const milliseconds lease_length =
-        kind == RenewalKind::lease ? lease.next_lease_length() : call.length;
+        kind == RenewalKind::lease ? lease.renewal_policy().next_length() : call.length;
     const bool needs_longer_lease =
         kind == RenewalKind::lease && call.length > lease.renewal_policy().length();
     renewals.push_back(

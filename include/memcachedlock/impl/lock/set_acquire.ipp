@@ -21,7 +21,7 @@ namespace {
 /// guarantee a full lease.
 bool is_lease_partly_used(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
-  const std::chrono::milliseconds lease_length = key.lease->last_lease_length();
+  const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
   return lease_length - key.lease->remaining() >

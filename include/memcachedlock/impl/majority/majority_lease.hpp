@@ -27,7 +27,7 @@ class MajorityLease final : public KeyLease {
  public:
   /// Captures the fencing tokens of the replicas. The caller must check is_held() afterward, which
   /// guarantees that the tokens cover a quorum even if the process was paused during construction.
-  MajorityLease(RoutedLock lock, Replicas replicas);
+  MajorityLease(const RoutedLock& lock, Replicas replicas);
 
   /// Always throws InvalidKey, because there is a token for each server.
   [[nodiscard]] FencingToken single_fencing_token() const override;
@@ -44,9 +44,6 @@ class MajorityLease final : public KeyLease {
  private:
   class Repair;
 
-  [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
-    return spec().options.timeout;
-  }
   [[nodiscard]] Clock::time_point next_watchdog_check() const override;
   std::optional<Clock::time_point> on_watchdog_check() override;
 

@@ -106,8 +106,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
   std::shared_ptr<SingleLease> replica_;
 };
 
-MajorityLease::MajorityLease(RoutedLock lock, Replicas replicas)
-    : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
+MajorityLease::MajorityLease(const RoutedLock& lock, Replicas replicas)
+    : KeyLease(lock, lock->options.timeout), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_replica_held(replicas_[rank]))
       fencing_tokens_[rank] = replicas_[rank]->single_fencing_token();
@@ -154,7 +154,7 @@ void MajorityLease::start_renewal() {
 /// majority remains, rather than only when the lease is about to expire.
 Clock::time_point MajorityLease::next_watchdog_check() const {
   const auto now = Clock::now();
-  return std::min(now + std::min(last_lease_length() / 12, replica_check_interval),
+  return std::min(now + std::min(renewal_policy().current_length() / 12, replica_check_interval),
                   loss_deadline());
 }
 

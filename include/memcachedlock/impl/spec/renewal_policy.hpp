@@ -21,8 +21,10 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
   return lease / 100;
 }
 
-/// Decides how long a lease should last. This class sends no requests and does not know what
-/// memcached has granted. Its length() never decreases, and its three flags are only ever cleared:
+/// Knows how long a lease lasts. Once a key is held, use this class instead of
+/// LockOptions::timeout, which nested locks and extensions can exceed. It sends no requests.
+///
+/// Its length() never decreases, and its three flags are only ever cleared:
 /// use_full_length() clears is_growing(), and expose() clears is_unexposed() and is_provisional().
 ///
 ///     lease                                    initial flags
@@ -36,7 +38,7 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
 class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
-  explicit RenewalPolicy(const LockSpec& spec);
+  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length);
 
   /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
@@ -76,9 +78,15 @@ class RenewalPolicy {
   /// resumed the lease.
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return full_length_.load(); }
   void lengthen(std::chrono::milliseconds length) noexcept;
-  /// Returns the duration that a renewal should request now. `last_length` is the duration for
-  /// which the lease was last granted or renewed.
-  [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last_length) const;
+  /// Returns the duration for which the lease was last granted or renewed. This can be less than
+  /// length() for a growing lease, for a grant that is not yet confirmed, and near the end of
+  /// `max_hold`.
+  [[nodiscard]] std::chrono::milliseconds current_length() const noexcept {
+    return current_length_.load();
+  }
+  void note_renewal(std::chrono::milliseconds length) noexcept { current_length_.store(length); }
+  /// Returns the duration that a renewal should request now.
+  [[nodiscard]] std::chrono::milliseconds next_length() const;
 
   /// Returns whether the application has requested LockOptions::renew.
   [[nodiscard]] bool has_auto_renewal() const noexcept { return has_auto_renewal_.load(); }
@@ -116,6 +124,7 @@ class RenewalPolicy {
   // releases a lease that no application code has seen.
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> full_length_;
+  std::atomic<std::chrono::milliseconds> current_length_;
   std::atomic<bool> has_auto_renewal_;               // Never reset to false.
   std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `has_auto_renewal_` is set.
   std::atomic<Clock::time_point> renewal_limit_;

@@ -37,10 +37,11 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
           .is_provisional = true};
 }
 
-RenewalPolicy::RenewalPolicy(const LockSpec& spec)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length)
     : spec_(spec),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
+      current_length_(granted_length),
       has_auto_renewal_(spec.options.renew),
       max_hold_(spec.options.max_hold),
       renewal_limit_(renewal_limit_from_now()) {
@@ -89,19 +90,20 @@ void RenewalPolicy::expose() noexcept {
 // The duration of each renewal
 
 void RenewalPolicy::lengthen(milliseconds length) noexcept {
-  milliseconds current_length = full_length_.load();
-  while (current_length < length && !full_length_.compare_exchange_weak(current_length, length)) {
+  milliseconds previous_length = full_length_.load();
+  while (previous_length < length && !full_length_.compare_exchange_weak(previous_length, length)) {
   }
 }
 
 /// A growing lease is renewed to twice its age, so that a long hold survives proportionally long
 /// stalls. The result never decreases, because a renewal must not shorten the lease.
-milliseconds RenewalPolicy::next_length(milliseconds last_length) const {
+milliseconds RenewalPolicy::next_length() const {
   if (!is_growing()) return length();
   // The manual and tests/model/growth.pml assume this factor.
   constexpr int growth_factor = 2;
   const auto age = std::chrono::ceil<milliseconds>(Clock::now() - acquired_at_);
-  return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last_length}));
+  return std::min(length(),
+                  std::max({growth_factor * age, spec_.first_lease.length, current_length()}));
 }
 
 // The time at which renewals stop
