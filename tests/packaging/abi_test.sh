@@ -18,6 +18,21 @@ if [ "$now" -gt "$before" ]; then
   exit
 fi
 
+# inline_symbols SOURCE: the static variables and types of inline code, which the components of a process share by name.
+# Templates count only where the headers instantiate them.
+inline_symbols() {
+  for header in "$1"/include/memcachedlock/*.hpp; do
+    [[ $header == */implementation.hpp ]] || echo "#include <memcachedlock/${header##*/}>"
+  done | g++ -std=c++20 -w -fkeep-inline-functions -I"$1/include" -x c++ -c - -o "$work/inline.o"
+  nm -C --defined-only "$work/inline.o" | sed -nE '/lambda/d; s/^\S+ [uV] ((typeinfo for )?memcachedlock::.*)/\1/p' | sort -u
+}
+inline_symbols "$work/released" >"$work/old_inline"
+inline_symbols . >"$work/new_inline"
+if comm -23 "$work"/{old,new}_inline | grep .; then
+  echo "components built with $release need these inline symbols: restore them, or raise so_version in CMakeLists.txt"
+  exit 1
+fi
+
 # build SOURCE NAME
 build() {
   cmake -S "$1" -B "$work/$2" -G Ninja -DBUILD_SHARED_LIBS=ON -DCMAKE_BUILD_TYPE=Debug -DCMAKE_UNITY_BUILD=ON \
