@@ -18,7 +18,7 @@ else
   # shellcheck disable=SC2086  # words
   need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
     libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq \
-    stunnel4 $boost_package
+    stunnel4 nutcracker $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \

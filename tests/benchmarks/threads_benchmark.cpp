@@ -19,6 +19,7 @@
 #include "delay_line.hpp"
 #include "measure.hpp"
 #include "support/certificates.hpp"
+#include "support/local_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
@@ -188,6 +189,22 @@ void compare_threads(int threads, std::chrono::microseconds delay) {
   compare(fmt::format("{} threads, {} us of delay", threads, delay.count()), all);
 }
 
+void compare_best_effort(int threads) {
+  const LocalServer server;
+  const LocalProxy proxy(ProxyKind::twemproxy);
+  const std::vector<std::pair<std::string, mcl::MemcachedClient>> clients{
+      {"default", client_at(server.port())},
+      {"best-effort", patient_client(server.address(), {.best_effort = true})},
+      {"twemproxy", patient_client(proxy.address(), {.best_effort = true})}};
+  std::vector<Contestant> all;
+  for (const auto& [name, client] : clients) {
+    all.push_back(wrapped("with_lock, " + name, threads, client));
+    all.push_back(zlocked(threads, client));
+    all.back().name += ", " + name;
+  }
+  compare(fmt::format("{} threads, loopback, by mode", threads), all);
+}
+
 /// stunnel takes part if it is installed.
 void compare_tls() {
   const Certificates certificates;
@@ -231,5 +248,6 @@ int main(int argc, char** argv) {
     }
   }
   compare_threads(brief ? 64 : 256, 1ms);
+  compare_best_effort(8);
   compare_tls();
 }
