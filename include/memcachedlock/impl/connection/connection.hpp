@@ -20,6 +20,7 @@
 #include "../net/tls_relay.hpp"
 #include "../platform/clock.hpp"
 #include "../wire/server_metadata.hpp"
+#include "item_write.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
 #include "server_clock.hpp"
@@ -86,23 +87,10 @@ class Connection {
   /// connection.
   [[nodiscard]] std::uint64_t incarnation() const noexcept { return incarnation_; }
 
-  /// The command that writes an item, always sent with `noreply`. `remove` deletes the item only if
-  /// its CAS id matches. The `x_or_y` values send both commands, so that the second takes effect if
-  /// the first fails.
-  enum class Command { read, append, add, append_or_add, cas, remove, remove_or_append };
-  struct Write {
-    std::string_view key;
-    Command command = Command::read;
-    /// The data for `append`, which leaves the item's expiry unchanged.
-    std::string log_ops = {};
-    std::string value = {};  ///< the item's complete value, for `add` and `cas`
-    std::time_t expiry = 0;
-    Cas cas = {};
-  };
+  using Command = ItemCommand;
+  using Write = ItemWrite;
   /// The maximum number of keys in one `gets`, including the key of the server metadata.
   static constexpr std::size_t max_keys = 257;
-  /// The bytes that the binary protocol adds to each key.
-  static constexpr std::size_t binary_header_size = 24;
   /// Returns `count` reusable Write objects for building a request. They are valid only until the
   /// next request.
   [[nodiscard]] std::span<Write> writes(std::size_t count);

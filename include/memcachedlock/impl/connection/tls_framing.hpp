@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "../net/tls_relay.hpp"
-#include "connection.hpp"
+#include "item_write.hpp"
 
 namespace memcachedlock::detail {
 
@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 /// Calls `send(writes, size, until)` for each part. The reads of `keys` belong to the last part,
 /// for which `until` is `responded`.
 template <class Send>
-void split_into_tls_records(std::span<const Connection::Write> batch,
+void split_into_tls_records(std::span<const ItemWrite> batch,
                             std::span<const std::string_view> keys, const Send& send) {
   // An upper bound on the protocol overhead of one write, in bytes.
   constexpr std::size_t command_overhead = 128;
@@ -30,7 +30,7 @@ void split_into_tls_records(std::span<const Connection::Write> batch,
   };
 
   for (auto request = batch.begin(); request != batch.end(); ++request) {
-    if (request->command == Connection::Command::read) continue;
+    if (request->command == ItemCommand::read) continue;
     const std::size_t write_size = command_overhead + 2 * request->key.size() +
                                    request->log_ops.size() + request->value.size();
     if (part_size > 0 && part_size + write_size > TlsRelay::max_tls_record_size)
@@ -40,8 +40,7 @@ void split_into_tls_records(std::span<const Connection::Write> batch,
 
   // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
   std::size_t size_with_reads = part_size;
-  for (const std::string_view key : keys)
-    size_with_reads += Connection::binary_header_size + key.size();
+  for (const std::string_view key : keys) size_with_reads += binary_key_overhead + key.size();
   if (part_size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
     send_part(batch.end(), TlsRelay::Until::sent);
   send_part(batch.end(), TlsRelay::Until::responded);

@@ -184,6 +184,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   } self_wait;
 
  protected:
+  friend class Reservation;  // It moves the lease into and out of State::reserved.
+
   KeyLease(RoutedLock lock, std::chrono::milliseconds granted_length);
 
   /// Called at each run of the watchdog, the background task that reports a loss. Returns when to

@@ -2,8 +2,82 @@
 
 #include <cassert>
 #include <new>
+#include <utility>
+
+#include "../base/event_buffer.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../waiting/start_order.hpp"
+#include "min_lock_time.hpp"
 
 namespace memcachedlock::detail {
+
+namespace {
+
+/// Releases replicas at one server.
+void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept {
+  assert(options.await != Await::never);
+  const EventBuffer buffer;
+
+  // unlock() may return without waiting for the server's response only if a background thread can
+  // verify the removal later.
+  const Server& server = calls.front().replica->routed_lock().server();
+  if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
+    options.await = Await::always;
+
+  for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
+
+  // reserve_for_min_lock_time() and remove_in_batches() set the outcome of each key that they
+  // handle, and the loop below releases the other keys one by one. Batching starts at three keys,
+  // because releasing two individually is just as fast and yields an exact outcome for each.
+  reserve_for_min_lock_time(calls);
+  if (calls.size() > 2) SingleLease::remove_in_batches(calls, options.await);
+
+  for (ReleaseCall& call : calls) {
+    if (!call.outcome) call.replica->remove_or_hand_off(call, options.await);
+    call.replica->conclude_release(call);
+  }
+  retry_failed_reservations(calls);
+}
+
+/// Calls release_replicas() in a background thread of the server. Returns false if that thread
+/// cannot be started.
+bool release_in_background(const std::shared_ptr<SingleLease>& replica,
+                           ReleaseOptions options) noexcept {
+  class ReleaseTask final : public Scheduler::Task {
+   public:
+    ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions release_options)
+        : options_(release_options) {
+      options_.await = Await::always;
+      if (const RoutedLock& lock = lease->routed_lock(); !lock.is_breaker_open())
+        start_ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
+      call_.replica = std::move(lease);
+    }
+    /// If a request has timed out since this task was queued, the release fails fast instead of
+    /// waiting for another timeout.
+    std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+      const FailFastScope scope(queued_at_);
+      release_replicas({&call_, 1}, options_);
+      if (options_.warn_of_loss) call_.replica->warn_if_lost();
+      start_ticket_.reset();
+      return std::nullopt;
+    }
+    void on_stop() override { (void)run({}); }
+
+   private:
+    ReleaseOptions options_;
+    ReleaseCall call_;
+    std::optional<StartTicket> start_ticket_;
+    const Clock::time_point queued_at_ = Clock::now();
+  };
+  try {
+    return replica->routed_lock().server().acquire_scheduler().schedule(
+        std::make_shared<ReleaseTask>(replica, options), Scheduler::Times::high_priority());
+  } catch (const std::exception&) {
+    return false;
+  }
+}
+
+}  // namespace
 
 ReleaseOperation::ReleaseOperation(KeyLeases leases, ReleaseOptions options)
     : ServerBatches(leases, [](KeyLease& lease) { return lease.begin_release(); }),
@@ -18,7 +92,7 @@ void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
       ReleaseCall& call = batch.front();
       const bool is_lost = !lock->is_replica && !call.replica->is_held();
       call.replica->self_wait.holder = KeyLease::SelfWait::Holder::none;
-      if (!call.replica->release_async(options)) break;
+      if (!release_in_background(call.replica, options)) break;
       call.outcome = !is_breaker_open ? Release::released
                      : is_lost        ? Release::lost
                                       : Release::unavailable;
@@ -27,7 +101,7 @@ void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
     // No background thread could be started, so release the remaining keys in this thread.
     options.await = Await::if_contended;
   }
-  SingleLease::release(batch, options);
+  release_replicas(batch, options);
 }
 
 Release ReleaseOperation::finish() noexcept {

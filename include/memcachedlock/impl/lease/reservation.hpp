@@ -7,16 +7,18 @@
 #include <optional>
 
 #include "../platform/scheduler.hpp"
+#include "joint_entries.hpp"
+#include "key_lease.hpp"
 
 namespace memcachedlock::detail {
-
-class SingleLease;
 
 /// The reserved state of one SingleLease. Its timer removes a reservation that was not resumed, so
 /// that waiters need not wait until it expires. Thread-safe.
 class Reservation final : public Scheduler::Task {
  public:
-  explicit Reservation(SingleLease& lease) : lease_(lease) {}
+  /// `mutex` serializes the owner's operations on the lease.
+  Reservation(KeyLease& lease, JointEntries& entries, Mutex& mutex)
+      : lease_(lease), entries_(entries), mutex_(mutex) {}
 
   /// Keeps the lock reserved for its owner for `duration` while no thread holds it. If the owner
   /// has not resumed the lock by then, `on_expiry` is called in the background. Returns false if
@@ -37,8 +39,10 @@ class Reservation final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
   void on_stop() override;
 
-  SingleLease& lease_;
-  std::function<void()> on_expiry_;  // Guarded by the lease's mutex.
+  KeyLease& lease_;
+  JointEntries& entries_;
+  Mutex& mutex_;
+  std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> has_timer_{false};
 };
 

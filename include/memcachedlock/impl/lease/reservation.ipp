@@ -5,7 +5,6 @@
 
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
-#include "single_lease.hpp"
 
 namespace memcachedlock::detail {
 
@@ -15,12 +14,12 @@ bool Reservation::reserve(milliseconds duration, std::function<void()> on_expiry
   const EventBuffer buffer;
   bool is_reserved = false;
   {
-    const MutexLock lock(lease_.mutex_);
+    const MutexLock lock(mutex_);
     // Change the state before sending the request, so that no renewal starts in the meantime.
     KeyLease::State held = KeyLease::State::held;
     const bool was_held =
         lease_.is_held() && lease_.state_.compare_exchange_strong(held, KeyLease::State::reserved);
-    lease_.entries_.stop_renewal();
+    entries_.stop_renewal();
     try {
       const auto breaker_scope = lease_.spec().breaker_scope();
       lease_.routed_lock().throw_if_skipped();
@@ -28,7 +27,7 @@ bool Reservation::reserve(milliseconds duration, std::function<void()> on_expiry
       // server metadata. A server list change waits only for the longest duration stored there, and
       // could otherwise finish during the reservation.
       lease_.renewal_policy().lengthen(duration);
-      is_reserved = was_held && lease_.entries_.renew(duration, RenewalKind::reservation);
+      is_reserved = was_held && entries_.renew(duration, RenewalKind::reservation);
     } catch (const std::exception&) {
       // The reservation may not have been stored, so treat it as failed.
     }
@@ -38,12 +37,14 @@ bool Reservation::reserve(milliseconds duration, std::function<void()> on_expiry
       assert(lease_.state() == KeyLease::State::reserved ||
              lease_.state() == KeyLease::State::ended);
       on_expiry_ = std::move(on_expiry);
-      lease_.stop_background_work();
+      entries_.stop_renewal();
+      lease_.stop_watchdog();
+      stop_timer();
       start_timer(lease_.valid_until());
     } else {
       if (was_held) lease_.state_.store(KeyLease::State::lost);
       // Free the key now, so that waiters need not wait for the lease to expire.
-      lease_.entries_.remove_all_async();
+      entries_.remove_all_async();
     }
   }
 
@@ -59,20 +60,20 @@ bool Reservation::reserve(milliseconds duration, std::function<void()> on_expiry
 bool Reservation::resume(milliseconds length) {
   const EventBuffer buffer;
   {
-    const MutexLock lock(lease_.mutex_);
+    const MutexLock lock(mutex_);
     if (lease_.state() != KeyLease::State::reserved || is_for_min_lock_time.load() ||
         lease_.is_inherited())
       return false;
     const auto now = Clock::now();
     const bool is_resumed =
-        now < lease_.valid_until() && lease_.entries_.renew(length, RenewalKind::lease);
+        now < lease_.valid_until() && entries_.renew(length, RenewalKind::lease);
     // mark_lost() has no effect on a reserved lease, so setting the state below cannot overwrite a
     // loss.
     assert(lease_.state() != KeyLease::State::lost);
     lease_.state_.store(is_resumed ? KeyLease::State::held : KeyLease::State::ended);
     if (!is_resumed) {
       // The reservation timer does nothing once the state is `ended`, so remove the entries here.
-      lease_.entries_.remove_all_async();
+      entries_.remove_all_async();
       return false;
     }
   }
@@ -84,7 +85,7 @@ bool Reservation::resume(milliseconds length) {
 void Reservation::start_timer(Clock::time_point end) noexcept {
   try {
     has_timer_.store(true);
-    lease_.routed_lock().server().renewal_scheduler().schedule({lease_.as_shared_ptr(), this},
+    lease_.routed_lock().server().renewal_scheduler().schedule({lease_.shared_from_this(), this},
                                                                Scheduler::Times::at(end));
   } catch (const std::exception&) {
     // Without a timer thread, the reservation simply expires in memcached.
@@ -93,7 +94,7 @@ void Reservation::start_timer(Clock::time_point end) noexcept {
 
 void Reservation::stop_timer() noexcept {
   if (has_timer_.exchange(false))
-    lease_.routed_lock().server().renewal_scheduler().cancel({lease_.as_shared_ptr(), this});
+    lease_.routed_lock().server().renewal_scheduler().cancel({lease_.shared_from_this(), this});
 }
 
 std::optional<Scheduler::Times> Reservation::run(milliseconds /*limit*/) {
@@ -101,14 +102,14 @@ std::optional<Scheduler::Times> Reservation::run(milliseconds /*limit*/) {
   const EventBuffer buffer;
   std::function<void()> on_expiry;
   {
-    const MutexLock lock(lease_.mutex_);
+    const MutexLock lock(mutex_);
     const auto end = is_for_min_lock_time.load() ? lease_.at_least_end() : lease_.valid_until();
     KeyLease::State reserved = KeyLease::State::reserved;
     if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
     if (!lease_.state_.compare_exchange_strong(reserved, KeyLease::State::ended))
       return std::nullopt;
     on_expiry = std::move(on_expiry_);
-    lease_.entries_.remove_all_async();
+    entries_.remove_all_async();
   }
   try {
     if (on_expiry) on_expiry();
@@ -122,13 +123,13 @@ std::optional<Scheduler::Times> Reservation::run(milliseconds /*limit*/) {
 /// minimum lock time (`at_least`). Uses try_lock(), because the function that called exit() may
 /// hold the mutex.
 void Reservation::on_stop() {
-  if (is_for_min_lock_time.load() || lease_.is_inherited() || !lease_.mutex_.try_lock()) return;
+  if (is_for_min_lock_time.load() || lease_.is_inherited() || !mutex_.try_lock()) return;
   KeyLease::State reserved = KeyLease::State::reserved;
   const bool did_end_reservation =
       lease_.state_.compare_exchange_strong(reserved, KeyLease::State::ended);
-  lease_.mutex_.unlock();
+  mutex_.unlock();
   if (!did_end_reservation) return;
-  lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
+  entries_.for_each([](RenewedEntry& renewed_entry) {
     remove_entry_at_exit(renewed_entry.held_entry.lock, renewed_entry.held_entry.acquisition_id);
   });
 }

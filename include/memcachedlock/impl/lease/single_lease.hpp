@@ -72,12 +72,12 @@ class SingleLease final : public KeyLease {
   static void extend(std::span<RenewalCall> calls) noexcept;
   /// Renews or reserves replicas at one server, without evaluating the outcome.
   static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
-  /// Releases replicas at one server. Call this through ReleaseOperation, which also evaluates the
-  /// outcome for each key.
-  static void release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept;
-  /// Calls release() in a background thread of the server. Returns false if that thread cannot be
-  /// started.
-  [[nodiscard]] bool release_async(ReleaseOptions options) noexcept;
+
+  // The steps of a release, in the order in which ReleaseOperation calls them.
+  void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
+  static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
+  void remove_or_hand_off(ReleaseCall& call, Await await) noexcept;
+  void conclude_release(ReleaseCall& call);
 
   [[nodiscard]] Reservation& reservation() noexcept { return reservation_; }
   [[nodiscard]] JointEntries& entries() noexcept { return entries_; }
@@ -106,19 +106,13 @@ class SingleLease final : public KeyLease {
   void remove_async() noexcept override;
 
  private:
-  friend class Reservation;  // It moves the lease into and out of State::reserved.
-
   [[nodiscard]] std::shared_ptr<SingleLease> as_shared_ptr() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().held_entry; }
 
   static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
 
-  void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
-  static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);
-  void remove_or_handoff(ReleaseCall& call, Await await) noexcept;
-  void conclude_release(ReleaseCall& call);
 
   void stop_background_work() noexcept;
 
@@ -126,7 +120,7 @@ class SingleLease final : public KeyLease {
   JointEntries entries_;
   // Serializes the owner's operations on the lease.
   Mutex mutex_{Mutex::lease};
-  Reservation reservation_{*this};
+  Reservation reservation_{*this, entries_, mutex_};
 };
 
 }  // namespace memcachedlock::detail

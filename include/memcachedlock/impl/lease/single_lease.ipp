@@ -1,8 +1,8 @@
 // Manages a held key from its grant to its release (PROTOCOL.md, "Extend and release").
 //
-// release() receives the keys at one server, usually just one. end_lease_locally() ends the lease
-// locally. remove_or_handoff() then passes the lock to a waiting thread, or has the HeldEntry
-// remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
+// A release has three steps. end_lease_locally() ends the lease in this process.
+// remove_or_hand_off() then passes the lock to a waiting thread, or has the HeldEntry remove itself
+// from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 #include "single_lease.hpp"
 
 #include <algorithm>
@@ -14,12 +14,9 @@
 #include "../base/failure.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
-#include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
 #include "../waiting/local_queue.hpp"
-#include "../waiting/start_order.hpp"
 #include "hand_off.hpp"
-#include "min_lock_time.hpp"
 
 namespace memcachedlock::detail {
 
@@ -56,31 +53,6 @@ void SingleLease::stop_background_work() noexcept {
 
 // Release
 
-void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept {
-  assert(options.await != Await::never);
-  const EventBuffer buffer;
-
-  // unlock() may return without waiting for the server's response only if a background thread can
-  // verify the removal later.
-  const Server& server = calls.front().replica->routed_lock().server();
-  if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
-    options.await = Await::always;
-
-  for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
-
-  // reserve_for_min_lock_time() and remove_in_batches() set the outcome of each key that they
-  // handle, and the loop below releases the other keys one by one. Batching starts at three keys,
-  // because releasing two individually is just as fast and yields an exact outcome for each.
-  reserve_for_min_lock_time(calls);
-  if (calls.size() > 2) remove_in_batches(calls, options.await);
-
-  for (ReleaseCall& call : calls) {
-    if (!call.outcome) call.replica->remove_or_handoff(call, options.await);
-    call.replica->conclude_release(call);
-  }
-  retry_failed_reservations(calls);
-}
-
 /// Ends the lease locally before any request is sent, so that no new renewal can start. A renewal
 /// after the release would report a false loss, or would reclaim the released lock after a restart.
 void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
@@ -105,7 +77,7 @@ void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
   }
 }
 
-void SingleLease::remove_or_handoff(ReleaseCall& call, Await await) noexcept try {
+void SingleLease::remove_or_hand_off(ReleaseCall& call, Await await) noexcept try {
   const MutexLock lock(mutex_);
 
   // A valid lease has two fast paths: a handoff to a waiting thread of this process, and a
@@ -170,42 +142,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   notify_released(call.outcome.value_or(Release::unavailable));
 }
 
-// Asynchronous release
-
-bool SingleLease::release_async(ReleaseOptions options) noexcept {
-  class ReleaseTask final : public Scheduler::Task {
-   public:
-    ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions release_options)
-        : options_(release_options) {
-      options_.await = Await::always;
-      if (const RoutedLock& lock = lease->routed_lock(); !lock.is_breaker_open())
-        start_ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
-      call_.replica = std::move(lease);
-    }
-    /// If a request has timed out since this task was queued, the release fails fast instead of
-    /// waiting for another timeout.
-    std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
-      const FailFastScope scope(queued_at_);
-      release({&call_, 1}, options_);
-      if (options_.warn_of_loss) call_.replica->warn_if_lost();
-      start_ticket_.reset();
-      return std::nullopt;
-    }
-    void on_stop() override { (void)run({}); }
-
-   private:
-    ReleaseOptions options_;
-    ReleaseCall call_;
-    std::optional<StartTicket> start_ticket_;
-    const Clock::time_point queued_at_ = Clock::now();
-  };
-  try {
-    return routed_lock().server().acquire_scheduler().schedule(
-        std::make_shared<ReleaseTask>(as_shared_ptr(), options), Scheduler::Times::high_priority());
-  } catch (const std::exception&) {
-    return false;
-  }
-}
+// Removal without an outcome
 
 void SingleLease::remove_now() noexcept {
   if (is_inherited()) return;

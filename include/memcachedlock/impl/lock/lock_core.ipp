@@ -7,7 +7,7 @@
 //
 // acquire() runs a SetAcquire, which runs a SingleAcquire for each key
 // (acquire/single_acquire.ipp). release() and unlock() remove the hold and pass its leases to
-// SingleLease::release() (lease/single_lease.ipp), unless the owner has another hold on them.
+// ReleaseOperation (lease/release_operation.ipp), unless the owner has another hold on them.
 #include "lock_core.hpp"
 
 #include <fmt/format.h>

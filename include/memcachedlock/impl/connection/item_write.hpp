@@ -1,0 +1,31 @@
+// One write to a memcached item, as a Connection sends it.
+#pragma once
+
+#include <cstddef>
+#include <ctime>
+#include <string>
+#include <string_view>
+
+#include "snapshot.hpp"
+
+namespace memcachedlock::detail {
+
+/// The command that writes an item, always sent with `noreply`. `remove` deletes the item only if
+/// its CAS id matches. The `x_or_y` values send both commands, so that the second takes effect if
+/// the first fails.
+enum class ItemCommand { read, append, add, append_or_add, cas, remove, remove_or_append };
+
+struct ItemWrite {
+  std::string_view key;
+  ItemCommand command = ItemCommand::read;
+  /// The data for `append`, which leaves the item's expiry unchanged.
+  std::string log_ops = {};
+  std::string value = {};  ///< the item's complete value, for `add` and `cas`
+  std::time_t expiry = 0;
+  Cas cas = {};
+};
+
+/// The bytes that the binary protocol adds to each key.
+inline constexpr std::size_t binary_key_overhead = 24;
+
+}  // namespace memcachedlock::detail
