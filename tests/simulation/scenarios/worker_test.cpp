@@ -44,6 +44,14 @@ TEST_F(Worker, ReachesMaxHoldWithoutAWarning) {
   EXPECT_EQ(sim::standard_error(), "");
 }
 
+TEST_F(Worker, DoesNotBlameMaxHoldForAFailedRenewal) {
+  const mcl::LockedWorker worker(new_client(), "key", work, {.max_hold = 1min});
+  sim::sleep(25s);
+  server.pause(20s);
+  sim::sleep(16s);
+  EXPECT_NE(sim::standard_error().find("not renewed in time"), std::string::npos);
+}
+
 TEST_F(Worker, OthersFindTheLeaderByItsNote) {
   const auto leaders_note = [&] { return mcl::inspect(client, "key").value().holders.at(0).note; };
   mcl::LockedWorker first(client, "key", work, {.note = "first:80"});

@@ -292,11 +292,11 @@ class LockedWorker::State {
     while (!watcher_stop_token.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
       if (time_left <= stop_margin_) {
-        // Choose the reason to report. Renewals never extend the lease beyond max_hold, so if less
-        // than one lease duration remains until then, max_hold is why the lease is running out.
+        // Renewals never extend the lease beyond max_hold, so max_hold is the reason if the lease
+        // ends at about that time.
+        const auto total_hold = detail::Clock::now() - watch_started_at + time_left;
         const bool has_reached_max_hold =
-            max_hold_.count() > 0 &&
-            detail::Clock::now() - watch_started_at + lease_duration_ > max_hold_;
+            max_hold_.count() > 0 && total_hold + lease_duration_ / 10 > max_hold_;
         if (!has_reached_max_hold)
           return fail_and_request_stop(leadership, "the lease was not renewed in time");
 
