@@ -12,6 +12,7 @@
 #include "cli/exit_status.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
+#include "memcachedlock/detail/tool_command.hpp"
 #include "memcachedlock/move_servers.hpp"
 
 namespace memcachedlock::cli {
@@ -45,7 +46,8 @@ std::string unlisted_server_advice(const std::vector<ServerState>& states,
 }
 
 /// Returns a summary of which server list the clients use, according to the servers.
-std::string summarize_servers(const std::vector<ServerState>& states) {
+std::string summarize_servers(const std::vector<ServerState>& states,
+                              const ClientOptions& options) {
   std::vector<std::string> lists;
   for (const ServerState& state : states) {
     if (!state.in_use || !state.confirmed) continue;
@@ -66,10 +68,10 @@ std::string summarize_servers(const std::vector<ServerState>& states) {
                             : "according to the servers that responded, all clients use ") +
              lists[0] + unlisted_server_advice(states, lists[0]);
     }
-    return fmt::format(
-        "moving from {0} to {1}; complete the change with memcachedlock --servers {0} servers move "
-        "--to {1}",
-        lists[0].substr(0, separator_pos), lists[0].substr(separator_pos + 3));
+    const std::string old_list = lists[0].substr(0, separator_pos);
+    return fmt::format("moving from {0} to {1}; complete the change with {2} servers move --to {1}",
+                       old_list, lists[0].substr(separator_pos + 3),
+                       detail::tool_command(old_list, options));
   }
   std::string text =
       "the servers report different lists, which happens briefly during a server list change:";
@@ -172,7 +174,7 @@ int show_servers(const CommonOptions& common) {
   print(client.options().best_effort
             ? "best-effort clients neither store nor follow a server list, so this table describes "
               "only clients in the default mode\n"
-            : summarize_servers(states) + '\n');
+            : summarize_servers(states, client.options()) + '\n');
   return exit_status;
 }
 
@@ -185,7 +187,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
           "servers move requires confirmation, but standard input is not a terminal; use --yes");
     }
     const auto states = memcachedlock::show_servers(client);
-    std::string question = summarize_servers(states) + '\n';
+    std::string question = summarize_servers(states, client.options()) + '\n';
     if (!options.move.gone.empty()) {
       question += "The servers named by --gone must stay shut down or empty permanently.\n";
     }
@@ -209,8 +211,9 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   } else if (outcome == Moved::begun) {
     print(fmt::format(
         "both lists are active, so clients can start with either; complete the change with "
-        "memcachedlock --servers {} servers move --to {}{}\n",
-        detail::list_text(client.servers()), detail::list_text(parse_servers(options.to)),
+        "{} servers move --to {}{}\n",
+        detail::tool_command(detail::list_text(client.servers()), client.options()),
+        detail::list_text(parse_servers(options.to)),
         move.gone.empty() ? "" : " --gone " + detail::list_text(move.gone)));
   } else {
     print(fmt::format(

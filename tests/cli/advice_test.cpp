@@ -36,6 +36,16 @@ TEST_F(Advice, CheckingANewServerRecordsNoList) {
   EXPECT_EQ(server.get("memcachedlock:^server"), "");
 }
 
+TEST_F(Advice, KeepsThePrefix) {
+  const std::string prefix = "--prefix=it's:";
+  ASSERT_EQ(run({prefix, "run", "job", "--", "true"}).status, 0);
+  const Ended begun = run({prefix, "servers", "move", "--to", two, "--yes", "--begin"});
+  EXPECT_TRUE(contains(run({prefix, "servers", "show"}).output, "--prefix"));
+  EXPECT_EQ(follow(begun.output).status, 0);
+  EXPECT_TRUE(contains(run({prefix, "servers", "show"}).output, "all clients use"));
+  EXPECT_EQ(server.get("memcachedlock:^server"), "");
+}
+
 TEST_F(Advice, AStrayListCanBeRepaired) {
   const std::string remedy = "restart only the servers that store it";
   const auto show = [&] { return run_at(two, {"servers", "show"}).output; };

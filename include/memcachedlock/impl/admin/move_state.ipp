@@ -30,6 +30,7 @@
 #include <string>
 
 #include "../cluster/address_checks.hpp"
+#include "memcachedlock/detail/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -203,9 +204,9 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     // are still locked on its servers.
     if (metadata->next && metadata->next->text != new_list.text()) {
       problems.push_back(fmt::format(
-          "{} is already moving to \"{}\": finish that change first (memcachedlock "
-          "--servers {} servers move --to {})",
-          view.server->name(), metadata->next->text, metadata->list.text, metadata->next->text));
+          "{} is already moving to \"{}\": finish that change first ({} servers move --to {})",
+          view.server->name(), metadata->next->text,
+          tool_command(metadata->list.text, view.server->options()), metadata->next->text));
       continue;
     }
 
@@ -236,10 +237,11 @@ void check_revert_is_safe(const ClusterView& cluster_view, const StoredListSumma
                     return view.stores_only_list(old_list) && view.metadata()->confirmed;
                   });
   if (!is_completed_on_some_server) return;
-  throw_if_any_problem(
-      {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
-                   "(memcachedlock --servers {} servers move --to {})",
-                   old_list.text(), old_list.text(), old_list.text())});
+  throw_if_any_problem({fmt::format(
+      "the move to \"{}\" has reached its last step: finish it, and then move back "
+      "({} servers move --to {})",
+      old_list.text(), tool_command(old_list.text(), old_list.servers().front()->options()),
+      old_list.text())});
 }
 
 /// Checks that each server declared permanently down (--gone) is in the old list and not in the new

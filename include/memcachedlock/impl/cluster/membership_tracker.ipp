@@ -9,6 +9,7 @@
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
 #include "../server/metadata_store.hpp"
+#include "memcachedlock/detail/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 #include "name_watch.hpp"
 
@@ -185,8 +186,9 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
                   "example in MEMCACHEDLOCK_SERVERS; {3}. If that list is outdated or wrong, run: "
-                  "memcachedlock --servers {0} servers show",
-                  current.list->text(), server.name(), metadata.list.text, best_effort_advice),
+                  "{4} servers show",
+                  current.list->text(), server.name(), metadata.list.text, best_effort_advice,
+                  tool_command(current.list->text(), options_)),
       key);
 }
 
