@@ -9,12 +9,12 @@
 #include "../entry/contender.hpp"
 #include "../platform/clock.hpp"
 #include "../spec/lock_spec.hpp"
-#include "../waiting/handoff.hpp"
+#include "../waiting/handoff_data.hpp"
 #include "operation.hpp"
 
 namespace memcachedlock::detail {
 
-/// A lock that another thread of this process has handed over. Unless take() was called, the
+/// A lock that another thread of this process has handed off. Unless take() was called, the
 /// destructor releases the lock in the background.
 class HandedOffLock {
  public:

@@ -13,7 +13,7 @@
 #include <string>
 
 #include "../spec/lock_spec.hpp"
-#include "../waiting/handoff.hpp"
+#include "../waiting/handoff_data.hpp"
 #include "action.hpp"
 #include "attempt_result.hpp"
 #include "expired_entries.hpp"
@@ -52,7 +52,7 @@ class Contender {
   /// a notification has told us that we got the lock. Throws Unavailable, ServerError, SlotsDiffer,
   /// WouldDeadlock.
   AttemptResult try_acquire(QueueJoinPolicy queue_join_policy);
-  /// Takes over the lock that a holder in this process has handed over.
+  /// Takes over the lock that a holder in this process has handed off.
   AttemptResult accept_handoff(Handoff handoff);
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept {

@@ -365,7 +365,7 @@ AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, R
   const bool confirmed = confirmation == GrantConfirmation::done;
   entry_.queue_wait.end();
 
-  // To be fair to other processes, a cohort of our threads may hand the lock over only for a
+  // To be fair to other processes, a cohort of our threads may hand the lock off only for a
   // limited time after `cohort_.since`. That period normally begins with the lease. It begins now
   // if the grant is unconfirmed or if handoffs need no request (may_reuse_entry()), so that the
   // time before the grant reached us does not count against it.
@@ -611,7 +611,7 @@ bool Contender::must_confirm_before_use() const {
 }
 
 AttemptResult Contender::accept_handoff(Handoff handoff) {
-  handoff.snapshot.matches_sent_value = false;  // our `entry_.writer` did not send this record
+  handoff.snapshot.matches_sent_value = false;  // our EntryWriter did not send this record
   entry_.dequeue_async();
 
   // The previous holder passed on its own entry and lease, so no request is needed. The lease must
@@ -622,7 +622,7 @@ AttemptResult Contender::accept_handoff(Handoff handoff) {
     return Contended{};
   }
 
-  // Nothing may throw before `entry_.writer` knows the entry's acquisition id, because the error
+  // Nothing may throw before the EntryWriter knows the entry's acquisition id, because the error
   // handling needs that id to remove the entry from memcached.
   entry_.writer.take_over(std::move(handoff.acquisition_id),
                           {.started = handoff.started,

@@ -4,6 +4,7 @@
 
 #include "../spec/lifetimes.hpp"
 #include "../waiting/backoff.hpp"
+#include "../waiting/entry_observations.hpp"
 
 namespace memcachedlock::detail {
 
@@ -36,8 +37,8 @@ std::span<const Entry> entries_before(const Record& record, std::string_view acq
                               : std::span(record.entries);
 }
 
-/// Returns when `holder` has outlived its lease, or its time to confirm the grant, by our own
-/// clock. The lease began no later than `unchanged_since`.
+/// Returns the time at which the lease or confirmation grace of `holder` expires by our own clock.
+/// The lease began no later than `unchanged_since`.
 Clock::time_point watched_expiry(const Entry& holder, Clock::time_point unchanged_since) {
   const milliseconds lease_or_grace =
       holder.confirmed ? holder.lease : grant_confirmation_timeout(holder);

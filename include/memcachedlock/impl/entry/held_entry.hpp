@@ -14,7 +14,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
 #include "../spec/lock_spec.hpp"
-#include "../waiting/handoff.hpp"
+#include "../waiting/handoff_data.hpp"
 #include "../wire/record.hpp"
 #include "home_servers.hpp"
 #include "memcachedlock/fencing_token.hpp"
@@ -116,7 +116,7 @@ struct HeldEntry {
   /// without a confirming request.
   const Clock::time_point acquire_sent_at;
   /// Whether this holder still has to renew and release the entry. It becomes false when the entry
-  /// is handed over to another thread or scheduled for removal.
+  /// is handed off to another thread or scheduled for removal.
   std::atomic<bool> is_needed{true};
   /// Whether the lock should be reclaimed after a restart or flush of the server. A reentrant
   /// acquire may enable this.

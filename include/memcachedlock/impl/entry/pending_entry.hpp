@@ -64,8 +64,8 @@ struct PendingEntry {
     return prefetch_result.has_value();
   }
   /// Whether the request that prefetch_locks() sent for this entry failed. If so, the caller should
-  /// go straight to try_acquire(), which throws the error, instead of sending more requests to the
-  /// failing server.
+  /// go straight to Contender::try_acquire(), which throws the error, instead of sending more
+  /// requests to the failing server.
   [[nodiscard]] bool has_prefetch_failed() const noexcept {
     return prefetch_result && prefetch_result->error;
   }

@@ -108,8 +108,8 @@ void PendingEntry::adopt_queue_entry(std::string acquisition_id) {
   forget();
   // A lease is measured from the last write to the entry, but we do not know when the entry's
   // previous thread sent that write. So pretend that we wrote an impossibly late expiry time. When
-  // we get the lock, write_if_lease_not_valid() finds that the stored time is earlier, and renews
-  // the entry.
+  // we get the lock, Contender::write_if_lease_not_valid() finds that the stored time is earlier,
+  // and renews the entry.
   writer.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record = true;
   (void)queue_wait.begin(writer.acquisition_id());

@@ -34,7 +34,7 @@ bool has_reached_handoff_limit(const Cohort& cohort) {
 /// thread that has already joined the queue in memcached may not, and must wait for its turn there.
 ///
 /// If other clients also hold or wait for the lock, two more cases are excluded. A shared lock is
-/// not handed over, because the new reader would overtake waiting writers. Neither is a lock with a
+/// not handed off, because the new reader would overtake waiting writers. Neither is a lock with a
 /// named owner, because other threads or processes with that owner name may depend on the holder's
 /// entry.
 bool may_hand_off(const HeldEntry& held_entry, const LocalQueue::Claim& next_waiter,
@@ -148,7 +148,7 @@ Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_reque
 bool hand_off(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& cohort) {
   // The process is exiting, so the waiting threads would never use the lock.
   if (Scheduler::are_stopped_for_exit()) return false;
-  // Do not hand over a lock that was reclaimed after a restart or flush. Other holders of a shared
+  // Do not hand off a lock that was reclaimed after a restart or flush. Other holders of a shared
   // lock or semaphore may still be reclaiming their entries. They would mistake the next thread's
   // entry for a lock granted since the restart, and declare their own locks lost.
   if (held_entry.was_rewritten_after_restart) return false;

@@ -209,9 +209,9 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   const FencingToken fence =
       lock->options.owner.is_named() ? first_entry_.held_entry.fence : FencingToken{};
 
-  // Give the new entry the lease's current duration rather than a first lease's, because the lease
-  // expires as soon as any of its entries does. Also cap it at the time when renewals must stop, or
-  // a hung holder would keep the key for longer than allowed.
+  // Give the new entry the duration of the next renewal rather than a first lease's, because the
+  // lease expires as soon as any of its entries does. Also cap it at the time when renewals must
+  // stop, or a hung holder would keep the key for longer than allowed.
   const auto latest_allowed_expiry = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
       std::min(lease_.renewal_policy().next_length(),

@@ -47,7 +47,7 @@ class LeaseRenewal {
 
   /// Starts the new lease after evaluate() has returned `applied`. Returns false if the response
   /// arrived too late to be of use.
-  bool start_new_lease(RenewalPolicy& policy);
+  bool start_new_lease(const RenewalPolicy& policy);
   /// If memcached has stored the renewal, but the item's TTL ends before the new lease does,
   /// returns the time until which the item, and thus the lease, is certain to last. Otherwise
   /// returns a default-constructed time point.
@@ -57,6 +57,7 @@ class LeaseRenewal {
 
   [[nodiscard]] HeldEntry& entry() const noexcept { return *held_entry_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_length_; }
+  [[nodiscard]] bool is_reservation() const noexcept { return is_reservation_; }
 
  private:
   /// How to write the renewal. `append` appends a log operation, which never conflicts with other

@@ -174,7 +174,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   return Verdict::retry;
 }
 
-bool LeaseRenewal::start_new_lease(RenewalPolicy& policy) {
+bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
   held_entry_->mutex.assert_held();
   assert(first_request_sent_at_ && was_write_visible_ &&
          held_entry_->record.holds(held_entry_->acquisition_id));
@@ -189,7 +189,6 @@ bool LeaseRenewal::start_new_lease(RenewalPolicy& policy) {
 
   held_entry_->until.store(end);
   held_entry_->confirmed = true;
-  if (!is_reservation_) policy.note_renewal(lease_length_);
   return true;
 }
 

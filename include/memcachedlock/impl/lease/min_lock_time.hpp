@@ -9,8 +9,8 @@
 namespace memcachedlock::detail {
 
 /// Reserves the keys for the remainder of LockOptions::at_least, plus up to one second to allow for
-/// a slow response. The Reservation removes each entry on time, so the extra second delays
-/// other clients only if this process exits first.
+/// a slow response. The Reservation removes each entry on time, so the extra second delays other
+/// clients only if this process exits first.
 void reserve_for_min_lock_time(std::span<ReleaseCall> calls) noexcept;
 
 /// If the request that reserves a key for its minimum lock time got no response, retries it in the

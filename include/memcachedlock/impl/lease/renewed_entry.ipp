@@ -104,6 +104,13 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds tim
                         : renewal.requests.start_new_lease(renewal.entry->renewal_policy())
                             ? RenewalOutcome::done
                             : RenewalOutcome::lost;
+
+      // The two entries of a moving key are renewed independently, so only one sets the duration.
+      const bool sets_duration =
+          !renewal.requests.is_reservation() &&
+          renewal.entry->lease_entries().oldest_needed_entry() == renewal.entry;
+      if (renewal.outcome == RenewalOutcome::done && sets_duration)
+        renewal.entry->renewal_policy().note_renewal(renewal.requests.lease());
     }
 
     if (!renewals_to_reclaim.empty()) reclaim_erased_locks(renewals_to_reclaim, timeout);

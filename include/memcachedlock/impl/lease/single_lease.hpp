@@ -8,7 +8,7 @@
 #include <span>
 #include <string>
 
-#include "../waiting/handoff.hpp"
+#include "../waiting/handoff_data.hpp"
 #include "joint_entries.hpp"
 #include "key_lease.hpp"
 #include "reservation.hpp"
@@ -73,7 +73,7 @@ class SingleLease final : public KeyLease {
   /// Renews or reserves replicas at one server, without evaluating the outcome.
   static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
 
-  // The steps of a release, in the order in which ReleaseOperation calls them.
+  // The steps of a release, in the order in which release_replicas() calls them.
   void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
   static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   void remove_or_hand_off(ReleaseCall& call, Await await) noexcept;

@@ -68,10 +68,8 @@ class LockedWorker::State {
   State(const MemcachedClient& client, std::string_view key, Function function,
         const WorkerOptions& options)
       : worker_function_(std::move(function)),
-        lease_duration_(options.timeout),
         stop_margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
         pause_between_runs_(options.pause),
-        max_hold_(options.max_hold),
         lock_(client, key, make_lock_options(options)),
         spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
 
@@ -285,18 +283,15 @@ class LockedWorker::State {
   /// Asks the worker function to stop once the remaining lease time falls to WorkerOptions::margin.
   void stop_function_before_expiry(const Lease& lease, const Leadership& leadership,
                                    const std::stop_token& watcher_stop_token) {
-    const auto watch_started_at = detail::Clock::now();
     std::mutex mutex;
     std::condition_variable_any sleep_condition;
     std::unique_lock guard(mutex);
     while (!watcher_stop_token.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
       if (time_left <= stop_margin_) {
-        // Renewals never extend the lease beyond max_hold, so max_hold is the reason if the lease
-        // ends at about that time.
-        const auto total_hold = detail::Clock::now() - watch_started_at + time_left;
+        const auto& key_lease = static_cast<const detail::KeyLease&>(*lease.view_);
         const bool has_reached_max_hold =
-            max_hold_.count() > 0 && total_hold + lease_duration_ / 10 > max_hold_;
+            key_lease.valid_until() >= key_lease.renewal_policy().limit();
         if (!has_reached_max_hold)
           return fail_and_request_stop(leadership, "the lease was not renewed in time");
 
@@ -328,10 +323,8 @@ class LockedWorker::State {
   static thread_local const StopCallbackFrame* top_stop_callback_frame_;
 
   const Function worker_function_;
-  const milliseconds lease_duration_;
   const milliseconds stop_margin_;
   const milliseconds pause_between_runs_;
-  const milliseconds max_hold_;
   const unsigned process_generation_ = detail::process_generation();
   mutable std::mutex mutex_;
   std::condition_variable_any pause_condition_;

@@ -21,8 +21,9 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
   return lease / 100;
 }
 
-/// Knows how long a lease lasts. Once a key is held, use this class instead of
-/// LockOptions::timeout, which nested locks and extensions can exceed. It sends no requests.
+/// Stores a lease's durations and decides how long each renewal lasts. Once a key is held, use this
+/// class instead of LockOptions::timeout, which nested locks and extensions can exceed. It sends no
+/// requests.
 ///
 /// Its length() never decreases, and its three flags are only ever cleared:
 /// use_full_length() clears is_growing(), and expose() clears is_unexposed() and is_provisional().
@@ -81,6 +82,7 @@ class RenewalPolicy {
   /// Returns the duration for which the lease was last granted or renewed. This can be less than
   /// length() for a growing lease, for a grant that is not yet confirmed, and near the end of
   /// `max_hold`.
+  /// For a MajorityLease it never changes, because each replica has its own policy.
   [[nodiscard]] std::chrono::milliseconds current_length() const noexcept {
     return current_length_.load();
   }

@@ -24,7 +24,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
 #include "../spec/lock_spec.hpp"
-#include "handoff.hpp"
+#include "handoff_data.hpp"
 
 namespace memcachedlock::detail {
 
@@ -105,7 +105,7 @@ class LocalQueue::Waiter {
   /// Marks the waiter as asleep, but leaves the actual blocking to the caller. Returns the time at
   /// which the caller must call this function again (or earlier, if `wake` is invoked). Returns
   /// nullopt when the sleep is over, because the waiter may poll, `sleep.limit` has passed,
-  /// `sleep.should_end_now` is set, or the lock was handed over in `handoff`. No other member
+  /// `sleep.should_end_now` is set, or the lock was handed off in `handoff`. No other member
   /// function may be called until the sleep is over.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
@@ -148,7 +148,7 @@ class LocalQueue::Claim {
   [[nodiscard]] const LockRequest& lock_request() const noexcept;
   /// Whether the waiter has also joined the queue in memcached.
   [[nodiscard]] bool is_queued() const noexcept;
-  /// Hands the lock over. Returns false if the waiter has left the queue meanwhile, in which case
+  /// Hands the lock off. Returns false if the waiter has left the queue meanwhile, in which case
   /// nobody has received the lock.
   [[nodiscard]] bool deliver(Handoff handoff);
 

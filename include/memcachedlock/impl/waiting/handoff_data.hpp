@@ -1,4 +1,4 @@
-// The data that a holder passes to the next waiter of the same process when it hands a lock over
+// The data that a holder passes to the next waiter of the same process when it hands a lock off
 // directly, without releasing it. The record is the lock's value in memcached, with one entry per
 // holder and waiter.
 #pragma once
