@@ -12,7 +12,7 @@
 #include "cli/exit_status.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
-#include "memcachedlock/detail/tool_command.hpp"
+#include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/move_servers.hpp"
 
 namespace memcachedlock::cli {

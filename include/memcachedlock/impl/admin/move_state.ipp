@@ -30,7 +30,7 @@
 #include <string>
 
 #include "../cluster/address_checks.hpp"
-#include "memcachedlock/detail/tool_command.hpp"
+#include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {

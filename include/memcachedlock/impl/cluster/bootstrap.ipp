@@ -29,7 +29,7 @@
 #include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
-#include "memcachedlock/detail/tool_command.hpp"
+#include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
 

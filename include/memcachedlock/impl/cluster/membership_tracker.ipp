@@ -9,7 +9,7 @@
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
 #include "../server/metadata_store.hpp"
-#include "memcachedlock/detail/tool_command.hpp"
+#include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 #include "name_watch.hpp"
 
