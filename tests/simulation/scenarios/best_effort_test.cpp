@@ -354,7 +354,7 @@ TEST_F(BestEffortProxy, AStrayErrorDoesNotFailTheNextRequest) {
   bad.lock();
   bad.unlock();  // The first release of a process waits for its response.
   bad.lock();
-  time_to_fail = 400ms;
+  time_to_fail = 200ms;
   EXPECT_LT(sim::time_of([&] { bad.unlock(); }), 1ms);
   EXPECT_TRUE(mcl::Lock(proxied, "good").try_lock());
 }
