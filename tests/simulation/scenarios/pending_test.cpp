@@ -410,6 +410,7 @@ class Outcomes : public mcl::Observer {
  public:
   void on_event(const mcl::Event& event) override {
     using enum mcl::EventKind;
+    if (event.kind == unavailable && on_failure) on_failure();
     if (event.kind == contended) open_waits.insert(event.wait);
     if (event.ends_contention) {
       const auto wait = open_waits.find(event.wait);
@@ -424,6 +425,7 @@ class Outcomes : public mcl::Observer {
     return std::exchange(by_thread[std::this_thread::get_id()], {});
   }
 
+  Work on_failure;
   std::multiset<std::uint64_t> open_waits;
   std::map<std::thread::id, std::vector<mcl::Event>> by_thread;
 };
@@ -518,6 +520,30 @@ TEST_F(ShortOutage, KeepsTheOrderAcrossARestart) {
     sim::sleep(200ms);
     server.start();
   });
+}
+
+TEST_F(ShortOutage, KeepsTheOrderIfItEndsWhileWaitersAreStillLeavingTheQueue) {
+  std::vector<int> order;
+  int locked_calls = 0;
+  for (int call = 0; call < 6; ++call) {
+    threads.emplace_back([&, call] {
+      write([&](const mcl::Lease& lease) {
+        order.push_back(call);
+        if (lease.owns_lock()) ++locked_calls;
+        sim::sleep(call == 0 ? 30ms : 300ms);
+      });
+    });
+    sim::sleep(2ms);
+  }
+  outcomes->on_failure = [this, third_waiter = threads[3].get_id()] {
+    if (std::this_thread::get_id() != third_waiter) return;
+    server.start();
+    sim::sleep(100ms);
+  };
+  server.stop();
+  threads.clear();
+  EXPECT_EQ(order, (std::vector{0, 1, 2, 3, 4, 5}));
+  EXPECT_EQ(locked_calls, 5);
 }
 
 TEST_F(ShortOutage, ReportsOneOutcomeThatIncludesTheWaitForATurn) {

@@ -13,6 +13,7 @@
 #include "../platform/scheduler.hpp"
 #include "../server/server.hpp"
 #include "../spec/lock_spec.hpp"
+#include "../waiting/pending_call.hpp"
 
 namespace memcachedlock::detail {
 
@@ -45,6 +46,9 @@ struct WaitContext {
   /// Set for calls that take turns to run unlocked during an outage. While such a call waits for
   /// its turn, it may still get the lock or be cancelled, so its outcome is not yet known.
   std::vector<DeferredOutcome>* deferred = nullptr;
+  /// If non-null, the acquire leaves the local queue as soon as a call that arrived before this one
+  /// needs a turn. It would otherwise overtake that call if memcached has recovered in between.
+  const PendingCall* queued_call = nullptr;
 
   /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
   /// against the wait timeout. Returns whether the acquire should wait for the pause to end. A

@@ -75,6 +75,12 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
   }
 }
 
+void throw_if_earlier_call_needs_turn(const RoutedLock& lock, const WaitContext& wait) {
+  if (wait.queued_call == nullptr || !wait.queued_call->does_earlier_call_need_turn()) return;
+  throw Unavailable(lock.server().name() + " has just failed for an earlier call",
+                    std::string(lock->key.text()), lock.server().name());
+}
+
 }  // namespace
 
 SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait)
@@ -195,7 +201,10 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) 
   }
 
   set_blocked_until({});
-  if (handed_off == nullptr) has_sent_request_ = true;
+  if (handed_off == nullptr) {
+    throw_if_earlier_call_needs_turn(routed_lock(), wait());
+    has_sent_request_ = true;
+  }
   const Contender::QueueJoinPolicy join_policy = queue_join_policy();
   KeyStats& stats = spec().stats;
   for (;; handed_off = nullptr) {

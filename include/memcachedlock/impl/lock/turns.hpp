@@ -33,10 +33,13 @@ class Turns {
   /// nullopt if the acquire has finished.
   void after_step(std::size_t index, const KeyAcquire& acquire,
                   const std::optional<NextStep>& next_step) {
+    driver_.wait().queued_call = nullptr;
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_turn_if_free(index);
     } else if (turn_first_needed_at_) {
       end_unneeded_turns(index, next_step);
+    } else if (next_step && index == 0 && may_wait_behind_earlier_calls()) {
+      driver_.wait().queued_call = &*hold_.pending_calls[index];
     }
   }
   /// For each key that could not be locked in memcached, waits for this call's turn to run without
@@ -52,6 +55,7 @@ class Turns {
  private:
   enum class TurnWaitResult { did_not_wait, waited, cancelled };
 
+  [[nodiscard]] bool may_wait_behind_earlier_calls() const;
   void wait_for_turns_of_earlier_calls();
   void take_turn_if_free(std::size_t index);
   void end_unneeded_turns(std::size_t index, const std::optional<NextStep>& next_step) const;

@@ -73,13 +73,18 @@ class TurnWait final : public Operation {
 
 }  // namespace
 
-void Turns::wait_for_turns_of_earlier_calls() {
+bool Turns::may_wait_behind_earlier_calls() const {
   // A call with a timeout skips this wait, because the delay could make its acquire fail: another
   // process may take the lock in the meantime, or the time left may become shorter than the network
   // timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
-  if (driver_.wait().deadline || std::ranges::any_of(hold_.pending_calls, has_deadline)) return;
-  if (hold_.thread_has_other_hold()) return;
+  if (driver_.wait().deadline || std::ranges::any_of(hold_.pending_calls, has_deadline))
+    return false;
+  return !hold_.thread_has_other_hold();
+}
+
+void Turns::wait_for_turns_of_earlier_calls() {
+  if (!may_wait_behind_earlier_calls()) return;
 
   turn_first_needed_at_ = Clock::now();
   for (std::size_t index = 0; index < keys_.specs.size(); ++index) {

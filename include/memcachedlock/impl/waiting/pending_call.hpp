@@ -53,6 +53,8 @@ class PendingCall {
   [[nodiscard]] bool arrived_while_others_took_turns() const noexcept {
     return registration_.arrived_while_others_took_turns;
   }
+  /// Whether a call that arrived before this one has the turn or is waiting for it.
+  [[nodiscard]] bool does_earlier_call_need_turn() const;
   /// If it is this call's turn to run during an outage, lets the next call run.
   void end_turn() const noexcept;
 

@@ -142,6 +142,16 @@ void PendingCall::Queue::end_turn_of(const Place& place) {
   wake_first_turn_waiter();
 }
 
+bool PendingCall::does_earlier_call_need_turn() const {
+  if (!is_registered()) return false;
+  const MutexLock lock(registration_.shard->mutex);
+  const Queue& queue = registration_.queue->second;
+  const std::uint64_t arrival = registration_.place->second.arrival_number;
+  if (queue.turn_requests.lower_bound(arrival) != queue.turn_requests.begin()) return true;
+  return queue.turn_holder != nullptr && queue.turn_holder->arrival_number < arrival &&
+         Clock::now() < queue.turn_ends_at;
+}
+
 void PendingCall::end_turn() const noexcept {
   if (!is_registered()) return;
   const MutexLock lock(registration_.shard->mutex);
