@@ -50,6 +50,14 @@ TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
   EXPECT_FALSE(breaker.skips(CallerKind::quorum));
 }
 
+TEST_F(Breaker, ClosesSoonIfTheCallerStartsNoProbe) {
+  breaker.open(State::silent, memcachedlock::Unavailable("cause"), now, CallerKind::fail_closed);
+  EXPECT_EQ(breaker.state(now + 4s), State::silent);
+  EXPECT_EQ(breaker.state(now + 5s), State::closed);
+  fail();
+  EXPECT_EQ(breaker.state(now + 5s), State::silent);
+}
+
 TEST_F(Breaker, AsksForALongerProofAfterEachRelapse) {
   for (const int expected : {0, 200, 400, 800, 1'500, 1'500}) {
     fail();

@@ -22,10 +22,10 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Like a quorum caller, this read can do without the server, so later reads need not wait for
-    // it.
+    // Later reads need not wait for this server. The caller may be one that starts no probe.
     if (server.is_slow_failure(Clock::now() - began)) {
-      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), CallerKind::quorum);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(),
+                            CallerKind::fail_closed);
     }
   } catch (const std::exception& error) {
     response.error = error.what();

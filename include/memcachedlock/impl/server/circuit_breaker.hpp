@@ -44,6 +44,7 @@ class CircuitBreaker {
     half_open  ///< The server seems to have recovered, but fail-open callers still skip it.
   };
   enum class ProbeResult { failed, slow, fast };
+  static constexpr std::chrono::seconds open_time_without_probe{5};
 
   /// The breaker closes by itself `max_open_time` after the last failure, so that a server is not
   /// skipped forever if no probe runs or if the server is merely far away.
@@ -77,6 +78,7 @@ class CircuitBreaker {
     std::shared_ptr<const SharedFailure> cause;
     Clock::time_point began{};
     Clock::time_point last_failure_at{};
+    Clock::time_point closes_at{};
     Clock::time_point last_probe_at{};
     Clock::duration half_open_period{};
     Clock::time_point half_open_until{};  // unset until a probe first shows a recovery

@@ -28,7 +28,7 @@ CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcep
 
 CircuitBreaker::State CircuitBreaker::state_after_auto_close(const Outage& outage,
                                                              Clock::time_point now) const noexcept {
-  const bool has_auto_closed = now >= outage.last_failure_at + max_open_time_;
+  const bool has_auto_closed = now >= outage.closes_at;
   if (has_auto_closed || outage.close_all_count_at_last_failure != close_all_counter_->count.load())
     state_.store(State::closed);
   return state_.load();
@@ -53,6 +53,9 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
 
   outage->cause.swap(failure);
   outage->last_failure_at = now;
+  // A fail-closed caller starts no probe, so the breaker need not outlast a probe's timeouts.
+  outage->closes_at =
+      now + (caller == CallerKind::fail_closed ? open_time_without_probe : max_open_time_);
   outage->close_all_count_at_last_failure = close_all_counter_->count.load();
   state_.store(new_state);
 }
