@@ -51,10 +51,13 @@ TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
 }
 
 TEST_F(Breaker, ClosesSoonIfTheCallerStartsNoProbe) {
+  fail();
+  breaker.close();
   breaker.open(State::silent, memcachedlock::Unavailable("cause"), now, CallerKind::fail_closed);
   EXPECT_EQ(breaker.state(now + 4s), State::silent);
   EXPECT_EQ(breaker.state(now + 5s), State::closed);
   fail();
+  breaker.open(State::silent, memcachedlock::Unavailable("cause"), now, CallerKind::fail_closed);
   EXPECT_EQ(breaker.state(now + 5s), State::silent);
 }
 

@@ -546,6 +546,27 @@ TEST_F(ShortOutage, KeepsTheOrderIfItEndsWhileWaitersAreStillLeavingTheQueue) {
   EXPECT_EQ(locked_calls, 5);
 }
 
+TEST_F(ShortOutage, LocksAWaiterThatFindsItsTurnFreeAfterTheRecovery) {
+  std::vector<bool> locked;
+  for (int call = 0; call < 3; ++call) {
+    threads.emplace_back([&] {
+      write([&](const mcl::Lease& lease) {
+        locked.push_back(lease.owns_lock());
+        sim::sleep(30ms);
+      });
+    });
+    sim::sleep(2ms);
+  }
+  outcomes->on_failure = [this, last_waiter = threads[2].get_id()] {
+    if (std::this_thread::get_id() != last_waiter) return;
+    server.start();
+    sim::sleep(100ms);
+  };
+  server.stop();
+  threads.clear();
+  EXPECT_EQ(locked, (std::vector{true, false, true}));
+}
+
 TEST_F(ShortOutage, ReportsOneOutcomeThatIncludesTheWaitForATurn) {
   server.stop();
   std::vector<bool> locked;

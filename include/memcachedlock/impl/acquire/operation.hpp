@@ -46,8 +46,8 @@ struct WaitContext {
   /// Set for calls that take turns to run unlocked during an outage. While such a call waits for
   /// its turn, it may still get the lock or be cancelled, so its outcome is not yet known.
   std::vector<DeferredOutcome>* deferred = nullptr;
-  /// If non-null, the acquire leaves the local queue as soon as a call that arrived before this one
-  /// needs a turn. It would otherwise overtake that call if memcached has recovered in between.
+  /// If non-null, the acquire fails before its next request if an earlier call needs a turn. It
+  /// would otherwise overtake that call if memcached has recovered in between.
   const PendingCall* queued_call = nullptr;
 
   /// Extends the deadline so that the restart pause, which lasts until `end`, does not count

@@ -15,17 +15,16 @@ namespace memcachedlock::detail {
 
 namespace {
 
-void read_peer_metadata(PeerResponse& response, const Key& key) {
+void read_peer_metadata(PeerResponse& response, const Key& key, CallerKind caller) {
   Server& server = *response.from;
   const auto began = Clock::now();
   try {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Later reads need not wait for this server. The caller may be one that starts no probe.
+    // This read can do without the server, so later reads need not wait for it.
     if (server.is_slow_failure(Clock::now() - began)) {
-      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(),
-                            CallerKind::fail_closed);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), caller);
     }
   } catch (const std::exception& error) {
     response.error = error.what();
@@ -70,8 +69,9 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
       responses.back().error = error.what();
     }
   }
+  const CallerKind caller = CallerScope::current();
   in_parallel(pending_responses,
-              [&](PeerResponse* response) { read_peer_metadata(*response, key); });
+              [&](PeerResponse* response) { read_peer_metadata(*response, key, caller); });
   for (const PeerResponse* response : pending_responses) {
     if (response->from->breaker().is_open_after_timeout())
       CallerScope::ensure_recovery_probe(*response->from);

@@ -5,6 +5,7 @@
 
 #include <cstddef>
 #include <optional>
+#include <utility>
 
 #include "../acquire/thread_driver.hpp"
 #include "lock_hold.hpp"
@@ -33,12 +34,13 @@ class Turns {
   /// nullopt if the acquire has finished.
   void after_step(std::size_t index, const KeyAcquire& acquire,
                   const std::optional<NextStep>& next_step) {
-    driver_.wait().queued_call = nullptr;
+    was_queued_ = std::exchange(driver_.wait().queued_call, nullptr) != nullptr;
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_turn_if_free(index);
     } else if (turn_first_needed_at_) {
       end_unneeded_turns(index, next_step);
-    } else if (next_step && index == 0 && may_wait_behind_earlier_calls()) {
+    } else if (next_step && keys_.specs.size() == 1 && may_wait_behind_earlier_calls()) {
+      // A set would go on to lock its other keys, and could then not wait for its turn.
       driver_.wait().queued_call = &*hold_.pending_calls[index];
     }
   }
@@ -70,6 +72,8 @@ class Turns {
   ThreadDriver& driver_;
   std::optional<Clock::time_point> turn_first_needed_at_;
   bool may_retry_acquire_ = true;
+  // Whether the last step may have failed because of an earlier call (WaitContext::queued_call).
+  bool was_queued_ = false;
 };
 
 }  // namespace memcachedlock::detail

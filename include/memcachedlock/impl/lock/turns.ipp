@@ -74,7 +74,7 @@ class TurnWait final : public Operation {
 }  // namespace
 
 bool Turns::may_wait_behind_earlier_calls() const {
-  // A call with a timeout skips this wait, because the delay could make its acquire fail: another
+  // A call with a timeout must not wait, because the delay could make its acquire fail: another
   // process may take the lock in the meantime, or the time left may become shorter than the network
   // timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
@@ -122,8 +122,8 @@ Turns::Result Turns::wait_for_all_turns() {
         turn_wait_deadline(hold_, hold_.pending_calls[index]->deadline(), *turn_first_needed_at_);
     const TurnWaitResult result = wait_for_turn(index, wait_deadline);
     if (result == TurnWaitResult::cancelled) return Result::cancelled;
-    server_may_have_recovered |=
-        result == TurnWaitResult::waited && !is_known_to_be_down(RoutedLock(keys_.specs[index]));
+    server_may_have_recovered |= (result == TurnWaitResult::waited || was_queued_) &&
+                                 !is_known_to_be_down(RoutedLock(keys_.specs[index]));
   }
 
   // If the server may have recovered, the keys are acquired again. A call with

@@ -7,8 +7,8 @@
 //
 // Server consults the breaker before each request, and reports most failures through
 // Server::open_breaker(), which ignores those of fail-closed callers. Only read_peer_metadata() in
-// cluster/other_servers.ipp opens the breaker directly, for any caller. While the breaker is not
-// closed, a background task sends the probes (cluster/server_poller.ipp).
+// cluster/other_servers.ipp opens the breaker directly, for any caller. Fail-open and quorum
+// callers start a background task that sends the probes (cluster/server_poller.ipp).
 #pragma once
 
 #include <atomic>
@@ -44,10 +44,11 @@ class CircuitBreaker {
     half_open  ///< The server seems to have recovered, but fail-open callers still skip it.
   };
   enum class ProbeResult { failed, slow, fast };
+  /// How long the failure of a fail-closed caller, which starts no probe, keeps the breaker open.
   static constexpr std::chrono::seconds open_time_without_probe{5};
 
   /// The breaker closes by itself `max_open_time` after the last failure, so that a server is not
-  /// skipped forever if no probe runs or if the server is merely far away.
+  /// skipped forever if it is merely far away.
   CircuitBreaker(const std::string& server, Clock::duration max_open_time);
 
   [[nodiscard]] State state(Clock::time_point now) const noexcept;

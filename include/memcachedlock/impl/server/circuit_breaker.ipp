@@ -46,7 +46,7 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
   if (state_after_auto_close(*outage, now) == State::closed) {
     if (caller == CallerKind::probe) return;
     outage->began = now;
-    outage->last_probe_at = outage->half_open_until = {};
+    outage->last_probe_at = outage->half_open_until = outage->closes_at = {};
   } else if (new_state == State::slow) {
     return;  // the breaker is already open, and `slow` must not replace a more severe state
   }
@@ -54,8 +54,9 @@ void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point
   outage->cause.swap(failure);
   outage->last_failure_at = now;
   // A fail-closed caller starts no probe, so the breaker need not outlast a probe's timeouts.
-  outage->closes_at =
-      now + (caller == CallerKind::fail_closed ? open_time_without_probe : max_open_time_);
+  const auto open_time =
+      caller == CallerKind::fail_closed ? open_time_without_probe : max_open_time_;
+  outage->closes_at = std::max(outage->closes_at, now + open_time);
   outage->close_all_count_at_last_failure = close_all_counter_->count.load();
   state_.store(new_state);
 }
