@@ -465,6 +465,16 @@ class ShortOutage : public testing::Test {
     }
   }
 
+  /// Restarts the server when `waiter` fails, and delays `waiter` until the breaker has closed.
+  void stop_server_until_failure_of(const std::jthread& waiter) {
+    outcomes->on_failure = [this, id = waiter.get_id()] {
+      if (std::this_thread::get_id() != id) return;
+      server.start();
+      sim::sleep(100ms);
+    };
+    server.stop();
+  }
+
   /// Runs 16 threads on one key during `fault`, and checks that their calls begin in FIFO order.
   void expect_order_during(sim::Time length, const Work& fault) {
     constexpr int count = 16;
@@ -535,15 +545,27 @@ TEST_F(ShortOutage, KeepsTheOrderIfItEndsWhileWaitersAreStillLeavingTheQueue) {
     });
     sim::sleep(2ms);
   }
-  outcomes->on_failure = [this, third_waiter = threads[3].get_id()] {
-    if (std::this_thread::get_id() != third_waiter) return;
-    server.start();
-    sim::sleep(100ms);
-  };
-  server.stop();
+  stop_server_until_failure_of(threads[3]);
   threads.clear();
   EXPECT_EQ(order, (std::vector{0, 1, 2, 3, 4, 5}));
   EXPECT_EQ(locked_calls, 5);
+}
+
+TEST_F(ShortOutage, KeepsTheOrderOfWaitersWhileALaterCallHasTheTurn) {
+  std::vector<int> order;
+  for (int call = 0; call < 4; ++call) {
+    threads.emplace_back([&, call] {
+      write([&](const mcl::Lease&) {
+        order.push_back(call);
+        sim::sleep(30ms);
+      });
+    });
+    sim::sleep(2ms);
+  }
+  stop_server_until_failure_of(threads[2]);
+  EXPECT_TRUE(mcl::with_zlock<Conflict>(client, "key", [] { sim::sleep(300ms); }).try_call());
+  threads.clear();
+  EXPECT_EQ(order, (std::vector{0, 1, 2, 3}));
 }
 
 TEST_F(ShortOutage, LocksAWaiterThatFindsItsTurnFreeAfterTheRecovery) {
@@ -557,12 +579,7 @@ TEST_F(ShortOutage, LocksAWaiterThatFindsItsTurnFreeAfterTheRecovery) {
     });
     sim::sleep(2ms);
   }
-  outcomes->on_failure = [this, last_waiter = threads[2].get_id()] {
-    if (std::this_thread::get_id() != last_waiter) return;
-    server.start();
-    sim::sleep(100ms);
-  };
-  server.stop();
+  stop_server_until_failure_of(threads[2]);
   threads.clear();
   EXPECT_EQ(locked, (std::vector{true, false, true}));
 }
