@@ -92,6 +92,8 @@ TEST(Servers, ErrorsNameTheCause) {
       {"a:1|b:1", "commas"},
       {"--SERVER=a:1", "libmemcached"},
       {"MEMCACHEDLOCK_SERVERS=a:1", "repeats the name"},
+      {"MEMCACHEDLOCK_SERVERS=1", "repeats the name"},
+      {"MEMCACHEDLOCK_SERVERS: a:1", "repeats the name"},
       {"\xe2\x80\x9c"
        "a:1",
        "non-ASCII"},
@@ -118,6 +120,30 @@ TEST(Servers, ErrorsNameTheVariableIfTheListIsItsValue) {
   EXPECT_TRUE(names_it([] { (void)mcl::MemcachedClient(mcl::servers_from_environment()); }));
   EXPECT_FALSE(names_it([] { (void)mcl::MemcachedClient("::2"); }));
   unsetenv("MEMCACHEDLOCK_SERVERS");
+}
+
+// Clients parse the canonical list that the servers store.
+TEST(Servers, TheCanonicalFormOfAnAcceptedListIsAccepted) {
+  const std::vector<std::string> pieces{
+      "",  "tcp://", "unix://", "--", "server", "memcachedlock_servers", "inet", "unix", "/", ":",
+      "1", "[::1]",  ",",       " ",  "\""};
+  std::mt19937 random(1);
+  int accepted = 0;
+  for (int round = 0; round < 10'000; ++round) {
+    std::string list;
+    for (auto left = 2 + random() % 4; left > 0; --left) list += pieces[random() % pieces.size()];
+    std::vector<mcl::ServerAddress> servers;
+    try {
+      servers = mcl::parse_servers(list);
+    } catch (const mcl::InvalidServers&) {
+      continue;
+    }
+    ++accepted;
+    std::string canonical;
+    for (const auto& server : servers) canonical += server.to_string() + ",";
+    ASSERT_EQ(mcl::parse_servers(canonical), servers) << list;
+  }
+  EXPECT_GT(accepted, 1'000);
 }
 
 TEST(Servers, AHugeListIsRefusedByAShortMessage) {

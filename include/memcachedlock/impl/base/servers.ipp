@@ -202,8 +202,11 @@ void reject_foreign_syntax(std::string_view entry) {
     reject_server_entry(entry, "this is libmemcached's syntax; remove --SERVER=");
   // Reject a command-line option or PEM header right away. Otherwise the error might quote a later
   // entry that is a secret, as in `--password x` or the body of a PEM key.
-  if (entry.starts_with("--")) reject_server_entry(entry, "not a host name");
-  if (name == "memcachedlock_servers")
+  if (entry.substr(host_offset(entry)).starts_with("--"))
+    reject_server_entry(entry, "not a host name");
+  const bool has_port =
+      rest.starts_with(':') && detail::parse_number<std::uint16_t>(rest.substr(1));
+  if (name == "memcachedlock_servers" && !has_port)
     reject_server_entry(entry, "the value repeats the name of its variable");
   if (const char* const explanation = explain_stray_character(entry))
     reject_server_entry(entry, explanation);
