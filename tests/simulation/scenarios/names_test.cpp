@@ -232,6 +232,15 @@ TEST_F(Names, ThatLeadToASilentAddressDelayNoRenewal) {
   EXPECT_TRUE(held.owns_lock());
 }
 
+TEST_F(Names, WithSeveralUnreachableAddressesCostOneConnectTimeout) {
+  const sim::Server third({.ip = "127.0.0.4", .port = port});
+  sim::partition(&second.host(), sim::anyone);
+  sim::partition(&third.host(), sim::anyone);
+  sim::set_name(name, {first.ip(), second.ip(), third.ip()});
+  mcl::Lock lock = new_lock();
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 1s, 1'100ms));
+}
+
 // Promise: each node of a managed cluster lists all nodes, but only the configuration address is
 // refused.
 TEST(ManagedCluster, IsRefusedOnlyAtItsConfigurationAddress) {

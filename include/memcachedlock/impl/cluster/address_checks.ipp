@@ -6,12 +6,14 @@
 #include <chrono>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "../base/failure.hpp"
+#include "../base/parallel.hpp"
 #include "../net/probe.hpp"
 #include "../net/resolver.hpp"
 #include "../server/markers.hpp"
@@ -38,19 +40,22 @@ void check_hostname(MembershipTracker& membership_tracker, Server& server, const
 namespace {
 
 /// Pairs each responding address with the id of the server metadata found there.
-using IdsByAddress = std::vector<std::pair<std::string, std::uint64_t>>;
+using IdsByAddress = std::vector<std::pair<std::string, std::optional<std::uint64_t>>>;
 IdsByAddress read_metadata_ids(const std::vector<std::string>& addresses, const Server& server,
                                const Key& key) {
   const ClientOptions options = options_for_direct_connection(server);
   IdsByAddress ids;
-  for (const std::string& address : addresses) {
+  for (const std::string& address : addresses) ids.emplace_back(address, std::nullopt);
+  // Read in parallel, so that the timeouts of unreachable addresses do not add up.
+  in_parallel_or_throw(ids, [&](IdsByAddress::value_type& entry) {
     try {
-      Server endpoint({address, server.address().port}, options);
-      ids.emplace_back(address, metadata_id_of(read_metadata(endpoint, key.text()).metadata));
+      Server endpoint({entry.first, server.address().port}, options);
+      entry.second = metadata_id_of(read_metadata(endpoint, key.text()).metadata);
     } catch (const Error&) {
       // Ignore this address, because clients cannot lock there either.
     }
-  }
+  });
+  std::erase_if(ids, [](const auto& entry) { return !entry.second; });
   return ids;
 }
 
