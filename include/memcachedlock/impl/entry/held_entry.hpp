@@ -133,7 +133,7 @@ struct HeldEntry {
   /// increment the entry's `count`.
   unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
-  /// The server's cache generation when the entry was last seen in the record.
+  /// A cache generation of the server in which the entry is known to have existed.
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
   /// The incarnation of the server that stored the entry before it was reclaimed. A reclaim sets
   /// it, and the next renewal resets it to 0.

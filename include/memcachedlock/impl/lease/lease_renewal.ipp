@@ -130,7 +130,9 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
                                                                        : Verdict::lost;
   if (held_entry.is_reclaiming.load()) return Verdict::erased_by_restart;
 
-  held_entry.cache_generation = CacheGeneration::of(snapshot);
+  // Keep the old metadata id. memcached reads the record before the metadata, so a flush between
+  // the two reads would otherwise go unnoticed.
+  held_entry.cache_generation.incarnation = snapshot.incarnation;
   const std::int64_t end =
       was_last_request_rewrite_ ? sent_record_.find(held_entry.acquisition_id)->end : snapshot.end;
   held_entry.cas = snapshot.lock->cas;
