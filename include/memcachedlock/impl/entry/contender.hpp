@@ -96,7 +96,7 @@ class Contender {
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
   /// if the server was restarted or flushed, or if the lease has nearly expired. During a server
   /// list change, the result may name another server at which to lock the key.
-  AttemptResult validate_and_complete_grant(const Snapshot& snapshot, Record record,
+  AttemptResult validate_and_complete_grant(const Snapshot& snapshot, Record&& record,
                                             Clock::time_point lease_start,
                                             std::chrono::milliseconds lease,
                                             GrantConfirmation confirmation);

@@ -357,7 +357,7 @@ Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) 
   return entry_.writer.replace(std::move(record), snapshot.lock->cas);
 }
 
-AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, Record record,
+AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, Record&& record,
                                                      Clock::time_point lease_start,
                                                      milliseconds lease,
                                                      GrantConfirmation confirmation) {

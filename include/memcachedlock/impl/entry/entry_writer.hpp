@@ -86,10 +86,10 @@ class EntryWriter {
   Response read_with_metadata();
   /// Creates a record with us as its only holder, unless a record already exists.
   Response add();
-  /// These two functions build the request of add() and process its response, for callers that send
-  /// several such requests in one round trip.
+  /// These two functions build the request of add() and record when it was sent, for callers that
+  /// send several such requests in one round trip.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Response process_add_response(Snapshot&& snapshot, Clock::time_point sent_at);
+  void note_add_sent(Clock::time_point sent_at);
   /// Appends our entry as a waiter that expires after `entry_lifetime`. The entry holds the lock
   /// immediately if its mode is compatible with all entries ahead of it.
   Response enqueue(std::chrono::milliseconds entry_lifetime);

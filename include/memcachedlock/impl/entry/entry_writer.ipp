@@ -96,15 +96,15 @@ Server::Write EntryWriter::prepare_add() {
           .may_be_stored = &may_have_stored_entry_};
 }
 
-Response EntryWriter::process_add_response(Snapshot&& snapshot, Clock::time_point sent_at) {
+void EntryWriter::note_add_sent(Clock::time_point sent_at) {
   last_write_ = {
       .started = sent_at, .end = sent_record_->entries.front().end, .did_set_item_ttl = true};
-  return {std::move(snapshot), sent_at};
 }
 
 Response EntryWriter::add() {
   Response response = send(prepare_add());
-  return process_add_response(std::move(response.snapshot), response.sent_at);
+  note_add_sent(response.sent_at);
+  return response;
 }
 
 Server::Write EntryWriter::make_enqueue_request(milliseconds entry_lifetime) const {
@@ -135,9 +135,11 @@ Response EntryWriter::enqueue_or_add(milliseconds entry_lifetime) {
   write.wait = entry_lifetime;
   write.becomes_read_on_retry = true;
   Response response = send(write);
-  if (response.snapshot.matches_sent_value)
-    return process_add_response(std::move(response.snapshot), response.sent_at);
-  last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
+  if (response.snapshot.matches_sent_value) {
+    note_add_sent(response.sent_at);
+  } else {
+    last_write_ = {.started = response.sent_at, .end = response.snapshot.end};
+  }
   return response;
 }
 

@@ -33,8 +33,9 @@ void send_first_requests(Server& server, std::span<Contender* const> senders,
   const auto sent_at = Clock::now();
   std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
   for (std::size_t i = 0; i < senders.size(); ++i) {
-    senders[i]->entry().prefetch_result = PrefetchResult{
-        senders[i]->entry().writer.process_add_response(std::move(snapshots[i]), sent_at), nullptr};
+    senders[i]->entry().prefetch_result =
+        PrefetchResult{{std::move(snapshots[i]), sent_at}, nullptr};
+    senders[i]->entry().writer.note_add_sent(sent_at);
   }
 }
 

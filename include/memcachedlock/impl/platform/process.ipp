@@ -10,7 +10,6 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <charconv>
 #include <cstdint>
 #include <cstring>
 #include <new>
@@ -118,16 +117,13 @@ unsigned process_generation() noexcept {
 
 std::string next_acquisition_id() {
   ProcessIdentity& identity = process_identity();
-  std::array<char, 20> digits{};
-  const auto end =
-      std::to_chars(digits.data(), digits.data() + digits.size(),
-                    identity.next_acquisition_number.fetch_add(1, std::memory_order_relaxed))
-          .ptr;
+  const fmt::format_int digits(
+      identity.next_acquisition_number.fetch_add(1, std::memory_order_relaxed));
   std::string acquisition_id;
   acquisition_id.reserve(identity.random_id.size() + 1 + digits.size());
   acquisition_id += identity.random_id;
   acquisition_id += '.';
-  acquisition_id.append(std::string_view(digits.data(), end));
+  acquisition_id.append(digits.data(), digits.size());
   return acquisition_id;
 }
 

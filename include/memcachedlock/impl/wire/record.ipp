@@ -1,7 +1,8 @@
 #include "record.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
-#include <array>
 #include <charconv>
 #include <limits>
 #include <string>
@@ -27,9 +28,8 @@ constexpr std::uint64_t max_unix_ms = 1ULL << 50U;  // beyond the year 30000
 constexpr std::uint64_t max_uint64 = std::numeric_limits<std::uint64_t>::max();
 
 void append_number(std::string& text, std::uint64_t number) {
-  std::array<char, 20> digits{};
-  const auto end = std::to_chars(digits.data(), digits.data() + digits.size(), number).ptr;
-  text.append(std::string_view(digits.data(), end));
+  const fmt::format_int digits(number);
+  text.append(digits.data(), digits.size());
 }
 
 void append_separator_and_number(std::string& text, char separator, std::uint64_t number) {
