@@ -22,7 +22,8 @@ sim::Clock draw_clock(const Plan& plan, sim::Role role) {
   constexpr int most_ppm = 499;  // so that two clocks differ by just under 0.1 %
   if (plan.clocks_use_margin) clock.ppm = role == sim::Role::server ? most_ppm : -most_ppm;
   if (!plan.clocks_differ) return clock;
-  clock.wall = plan.draw_clock_skew();
+  // A server's clock must be within 1 s of every best-effort client's clock.
+  if (role != sim::Role::server || !plan.has_best_effort()) clock.wall = plan.draw_clock_skew();
   if (!plan.clocks_use_margin) clock.ppm = sim::one_of({-most_ppm, 0, most_ppm});
   return clock;
 }

@@ -83,9 +83,9 @@ class HotKey {
     const auto call = waiting.emplace(waiting.end());
     const Time began = call->began;
     const auto transaction = [&] {
-      // Calls that begin within a round trip or two of each other have no defined order.
+      // A call has no place in the queue until it has connected and sent its first request.
       for (Call& other : waiting) {
-        if (other.began + 1ms < began) overtake(other);
+        if (other.began + 2ms < began) overtake(other);
       }
       waiting.erase(call);
       sim::sleep(work_);

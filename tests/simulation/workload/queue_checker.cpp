@@ -108,7 +108,10 @@ void QueueChecker::note_ended(const Attempt& attempt) {
   queue.released[attempt.host->number] = now();
   // A process that exits leaves its reservation to memcached.
   const bool may_exit = plan_.has_short_lived_processes || queue.free_at >= plan_.length;
-  if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s + plan_.clock_slack();
+  // Best-effort waiters allow another 2 s for clock skew.
+  const Time expiry_margin = plan_.has_best_effort() ? 7s : 5s;
+  if (attempt.options.at_least > 0s && may_exit)
+    queue.free_at += expiry_margin + plan_.clock_slack();
 }
 
 /// What a dead process leaves behind may keep the key for a lease and 4 s, and then for a grace.
