@@ -27,7 +27,7 @@ struct CallSkipped {};
 
 /// Throws RestartGuardTimeout if any key of the lock is known to be blocked by the restart guard,
 /// which grants no locks after a memcached restart until earlier leases have expired.
-MEMCACHEDLOCK_EXPORT void raise_if_any_guarded(LockRef lock);
+MEMCACHEDLOCK_EXPORT void throw_if_any_guarded(LockRef lock);
 
 struct CallLimits {
   using Clock = std::chrono::steady_clock;
@@ -60,7 +60,7 @@ struct CallLimits {
   template <class AnyLock>
   void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
     if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
-      if (!skip_if_held) detail::raise_if_any_guarded(lock);
+      if (!skip_if_held) detail::throw_if_any_guarded(lock);
     }
   }
   /// Throws CallSkipped or TimedOut for a call that has used up time_left(). `key` is empty if the

@@ -16,8 +16,8 @@
 #include "memcachedlock/detail/calls/call.hpp"
 #include "memcachedlock/detail/calls/call_limits.hpp"
 #include "memcachedlock/detail/calls/call_then.hpp"
-#include "memcachedlock/detail/calls/raise_lost.hpp"
 #include "memcachedlock/detail/calls/result_warnings.hpp"
+#include "memcachedlock/detail/calls/throw_lease_lost.hpp"
 #include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/lock_set.hpp"
@@ -40,7 +40,7 @@ concept HasLease = requires(AnyLock& lock) {
 template <class AnyLock>
 void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] const Lease& lease) {
   if constexpr (HasLease<AnyLock>) {
-    if (lock.release() == Release::lost) detail::raise_lost(lock, key, lease);
+    if (lock.release() == Release::lost) detail::throw_lease_lost(lock, key, lease);
   } else {
     lock.unlock();
   }

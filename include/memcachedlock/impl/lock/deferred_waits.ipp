@@ -211,7 +211,7 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
   if (state->failed_wait && contains_all_keys(state->failed_wait->contended_keys, requested_keys)) {
     const auto failed_wait = std::exchange(state->failed_wait, std::nullopt);
     if (!has_used_up_max_wait(*failed_wait, requested_keys)) return OuterWait::now;
-    raise_if_any_guarded(contended);
+    throw_if_any_guarded(contended);
     throw_timed_out(contended.core().routed_lock());
   }
 

@@ -64,7 +64,7 @@ bool lock_within(LockRef lock, LockCore::WaitTimeout limit, const std::stop_toke
   return lock.core().lock_within(limit, stop);
 }
 
-void raise_if_any_guarded(LockRef lock) {
+void throw_if_any_guarded(LockRef lock) {
   for (const SharedSpec& spec : lock.core().keys()->specs)
     throw_if_blocked_by_restart_guard(RoutedLock(spec));
 }

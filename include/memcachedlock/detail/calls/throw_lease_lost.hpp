@@ -23,8 +23,8 @@ inline std::string describe_keys(const std::vector<std::string>& keys) {
 
 /// Throws LeaseLost for a wrapped function that has finished, but whose lease was lost while it
 /// ran.
-[[noreturn]] inline void raise_lost(const std::string& key, const std::string& server,
-                                    const FencingToken& token, const Lease& lease) {
+[[noreturn]] inline void throw_lease_lost(const std::string& key, const std::string& server,
+                                          const FencingToken& token, const Lease& lease) {
   const Key name({}, {}, key);
   const std::string token_text =
       token == FencingToken::unsupported() ? "" : " (token " + token.to_string() + ")";
@@ -38,15 +38,15 @@ inline std::string describe_keys(const std::vector<std::string>& keys) {
 /// Throws LeaseLost for a lock whose release reported a loss. `lease` must have been obtained
 /// before the release.
 template <class AnyLock>
-[[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
+[[noreturn]] void throw_lease_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
   if constexpr (std::derived_from<AnyLock, LockSet>) {
     const std::string& lost_key = lock.lost_keys().empty() ? key : lock.lost_keys().front();
-    raise_lost(lost_key, std::string(), lease.fencing_tokens()[lost_key], lease);
+    throw_lease_lost(lost_key, std::string(), lease.fencing_tokens()[lost_key], lease);
   } else {
     std::string server;
     if constexpr (requires { lock.server(); }) server = lock.server();
     const auto tokens = lease.fencing_tokens();  // a majority lock has three tokens
-    raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second, lease);
+    throw_lease_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second, lease);
   }
 }
 
