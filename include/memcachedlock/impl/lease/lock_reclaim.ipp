@@ -152,9 +152,14 @@ void LockReclaim::handle_response(const Snapshot& snapshot, bool has_server_gran
   // If the item matches what we wrote, the response omits its value, so use our own copy.
   auto record =
       snapshot.matches_sent_value ? std::optional(sent_record_) : parse_record(snapshot.lock);
-  cache_generation_ = CacheGeneration::of(snapshot);
-  if (record && record->includes(held_entry.acquisition_id))
-    return handle_own_entry(*std::move(record), snapshot, has_server_granted_lock);
+  const CacheGeneration previous = std::exchange(cache_generation_, CacheGeneration::of(snapshot));
+  if (record && record->includes(held_entry.acquisition_id)) {
+    if (cache_generation_.metadata_id == previous.metadata_id)
+      return handle_own_entry(*std::move(record), snapshot, has_server_granted_lock);
+    // memcached reads the record before the metadata, and may have been flushed in between.
+    step_ = Step::read;
+    return;
+  }
 
   // The entry is missing. If the server was not restarted or flushed, an operator has
   // force-released the lock. If the server has granted any lock since the restart or flush, or the
