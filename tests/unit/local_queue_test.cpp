@@ -229,6 +229,23 @@ TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {
   EXPECT_TRUE(second.waiter.may_poll());
 }
 
+TEST_F(LocalQueues, YieldOnlyToTheUnexpiredTurnOfAnEarlierCall) {
+  const auto join = [this] {
+    return PendingCall::join(spec, OwnerId::unique(), PendingCall::Limit::applies, std::nullopt)
+        .value();
+  };
+  const PendingCall first = join();
+  const PendingCall second = join();
+  const PendingCall third = join();
+  ASSERT_EQ(PendingCall::TurnRequest(second, [] {}).try_begin(1h), std::nullopt);
+  EXPECT_FALSE(first.does_earlier_call_need_turn());
+  EXPECT_TRUE(third.does_earlier_call_need_turn());
+
+  second.end_turn();
+  ASSERT_EQ(PendingCall::TurnRequest(second, [] {}).try_begin(0s), std::nullopt);
+  EXPECT_FALSE(third.does_earlier_call_need_turn());
+}
+
 TEST(PendingCalls, KeepNoMemoryForPastKeys) {
   const auto cluster = std::make_shared<Cluster>("127.0.0.1:1", ClientOptions{});
   const auto join_keys = [&](int first, int end) {
