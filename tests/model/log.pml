@@ -17,11 +17,20 @@
  * keep trying hold at last, with every message lost, and deaths.
  *
  * GHOSTS_GO: a waiter has an END too, renews it by `=`, and is removed by `!` when END has passed.
+ * LATE_REFRESH: extends GHOSTS_GO. A waiter's `=` may be unacknowledged and arrive at any later time,
+ * regardless of FAULTS, and an unconfirmed holder is also removed at its END. The search asserts that
+ * no entry is removed within its lease, which takes one acquisition fewer to violate than exclusion.
+ * ONE_WAITER: client 0 starts at the head of the queue and only leaves, which keeps a search small.
  * SILENT: a client that rewrites the record drops a waiter, whether that is alive or not.
  * Each of these variants breaks it:
  *   PASS           a reader passes a waiting writer
  *   MINUS_FOR_BANG a dead holder is removed by `-`, whatever its COUNT
  *   FROM_MESSAGE   a lease counts from the message
+ *   FROM_POLL      a short lease is measured from the sending of the poll that showed the grant
+ *   BEYOND_END     a short lease outlasts the END of the wait (LATE_REFRESH)
+ *   UNACKED_POLL   a polling waiter starts unconfirmed after an unacknowledged `=` (LATE_REFRESH)
+ *   UNACKED_NOTICE a notified waiter does the same (LATE_REFRESH)
+ *   ANY_END        a waiter takes its `=` for a confirmation without checking END (LATE_REFRESH)
  *   FORGET_COUNT   a rewriting sets COUNT to 0
  *   ALL_PLUS       a rewriting makes `+` of all
  *   ALL_ASK        a rewriting makes `?` of all
@@ -74,6 +83,13 @@
 #ifndef GRACE
 #define GRACE 1
 #endif
+#ifdef LATE_REFRESH
+#if ATTEMPTS > 1
+#error "LATE_REFRESH assumes that each client has only one entry"
+#endif
+#define GHOSTS_GO
+#define BELIEVE_END /* This is safe because a short lease expires no later than END. */
+#endif
 #ifdef DEATHS_ONLY
 #define LOSSES false
 #else
@@ -120,6 +136,12 @@ byte waited[CLIENTS];  /* since the last poll was sent that showed it waiting */
 byte known[CLIENTS];   /* left to the EXPIRY it read last */
 #ifdef GHOSTS_GO
 byte own[CLIENTS];     /* left to its own END, as last read */
+#endif
+#ifdef LATE_REFRESH
+bool unacked[CLIENTS]; /* whether a write of this wait may still be in flight */
+#define UNACKED unacked[i]
+#else
+#define UNACKED false
 #endif
 #ifdef LIVE
 bool moved[CLIENTS], got[CLIENTS];
@@ -202,7 +224,11 @@ inline stored() { last_cas++; cas = last_cas }
 /* `append ?`, `add`: one of the two lands. */
 inline come(who, end) {
   if
+#ifdef LATE_REFRESH /* The item outlives the first lease, so the search needs no rewrites. */
+  :: !item -> item = true; expiry = end + AHEAD - LEASE
+#else
   :: !item -> item = true; expiry = end
+#endif
   :: else -> skip
   fi;
   if
@@ -275,7 +301,11 @@ inline take_out(who, its_count) {
 #ifdef MINUS_FOR_BANG
      :: at < entries -> remove_at()
 #else
-     :: at < entries && count[at] == its_count -> remove_at()
+     :: at < entries && count[at] == its_count ->
+#ifdef LATE_REFRESH
+        assert(lease[WHO(who)] == 0); /* REMOVED WITHIN ITS LEASE */
+#endif
+        remove_at()
 #endif
      :: else -> skip
      fi;
@@ -368,6 +398,9 @@ inline forget() {
 #ifdef GHOSTS_GO
   own[i] = 0;
 #endif
+#ifdef LATE_REFRESH
+  unacked[i] = false;
+#endif
   known[i] = 0; elapsed[i] = OFF; fresh = 0; fresh_count = 0; victim = 0; victim_count = 0;
   mine = 0; mine_sure = 0; token = 0
 }
@@ -427,16 +460,34 @@ inline holds(span, its_token) {
   fi
 }
 
-/* A poll showed that the waiter was granted the lock. */
-#ifdef FROM_MESSAGE
-#define SINCE_WAITED 0
+/* How much of the confirmation grace is used up when a poll or a notification shows the grant. After
+ * an unacknowledged write, which may still move END backward, all of it is, so the waiter confirms. */
+#define USED(ticks) (UNACKED -> GRACE : ticks)
+#if defined(FROM_POLL)
+#define USED_AT_POLL USED(elapsed[i])
+#elif defined(UNACKED_POLL)
+#define USED_AT_POLL waited[i]
 #else
-#define SINCE_WAITED waited[i]
+#define USED_AT_POLL USED(waited[i])
+#endif
+#if defined(FROM_MESSAGE)
+#define USED_AT_MESSAGE USED(0)
+#elif defined(UNACKED_NOTICE)
+#define USED_AT_MESSAGE waited[i]
+#else
+#define USED_AT_MESSAGE USED(waited[i])
+#endif
+
+/* The read-back rule: if END is earlier than the one just written, a delayed `=` confirmed the entry. */
+#if defined(LATE_REFRESH) && !defined(ANY_END)
+#define READ_BACK(span) (own[i] >= (span) -> (span) : 0)
+#else
+#define READ_BACK(span) span
 #endif
 
 inline let_in(used, by) {
   n = LEFT(GRACE, used);
-#ifdef GHOSTS_GO
+#if defined(GHOSTS_GO) && !defined(BEYOND_END)
   n = LESSER(n, own[i]);
 #endif
   holds(n, by)
@@ -483,6 +534,12 @@ active [CLIENTS] proctype client() {
 #endif
   forget();
 
+#ifdef ONE_WAITER
+  if
+  :: d_step { i == 0 -> attempts = 1; me = 1; come(me, LEASE) }; goto leaving
+  :: i != 0 && last_cas > 0
+  fi;
+#endif
 #ifdef STAYS
   if
   :: i == 0 -> /* a reader that is there first and renews for ever */
@@ -572,7 +629,7 @@ wait:
        look();
        if
        :: mine == 1 -> waits()
-       :: mine == 2 && OPEN -> let_in(SINCE_WAITED, cas)
+       :: mine == 2 && OPEN -> let_in(USED_AT_POLL, cas)
        :: else -> skip
        fi
      };
@@ -586,7 +643,7 @@ wait:
        tell();
        if
        :: mine == 1 -> waits()
-       :: mine == 2 && OPEN -> let_in(SINCE_WAITED, cas)
+       :: mine == 2 && OPEN -> let_in(USED_AT_POLL, cas)
        :: else -> skip
        fi
      };
@@ -602,12 +659,19 @@ wait:
        look();
        if
        :: mine == 1 -> waits()
-       :: mine == 2 && mine_sure && OPEN -> holds(LEFT(LEASE, elapsed[i]), cas) /* it was a confirmation */
-       :: mine == 2 && !mine_sure && OPEN -> let_in(elapsed[i], cas)
+       :: mine == 2 && mine_sure && OPEN -> /* it was a confirmation */
+          n = READ_BACK(LEFT(LEASE, elapsed[i]));
+          holds(n, cas)
+       :: mine == 2 && !mine_sure && OPEN -> let_in(USED(elapsed[i]), cas)
        :: else -> skip
        fi
      };
      goto judge
+#endif
+#ifdef LATE_REFRESH
+  :: d_step { !unacked[i] && late_word == NONE && victim == 0 ->
+       unacked[i] = true; late_word = RENEW; late_of = me; late_ends = LEASE };
+     goto wait
 #endif
 #ifdef ANY_TOKEN
   :: d_step { told[i] != 0 ->
@@ -617,7 +681,7 @@ wait:
        victim = 0; victim_count = 0;
        seen_cas = told_cas[i];
        alone = true; /* the message has the record; if it was alone there, its cas-delete may succeed */
-       let_in(SINCE_WAITED, told_cas[i]);
+       let_in(USED_AT_MESSAGE, told_cas[i]);
      };
      goto judge
 #ifndef LIVE

@@ -13,6 +13,7 @@
  *
  *   (none)         the protocol as it is
  *   NO_ITEM        a message does not say which item its sender read
+ *   BLIND_POLL     a poll that shows the grant ignores the server metadata
  *   NO_PLACE       a message does not say at which server
  *   NO_WAIT        the mover does not wait
  *   READ_FIRST     the item is read before the write
@@ -143,9 +144,11 @@ at_o:
 
 wait_at_o:
   if
-  :: elapsed[i] = 0; /* polls */
+  :: elapsed[i] = 0; /* polls, and starts unconfirmed only if the metadata is still OLD */
      d_step {
-#ifndef READ_FIRST
+#if defined(BLIND_POLL)
+       seen = (FRONT(O) -> seen : item[O]);
+#elif !defined(READ_FIRST)
        seen = item[O];
 #endif
        cas = last_cas[O];

@@ -6,6 +6,9 @@
  * A rival joins the queue, and removes the entry once its COUNT has stood still for a lease. Time
  * passes in ticks between any two steps.
  *
+ * The first call may start on a grant that it has not confirmed. Until a renewal or a handoff, the
+ * calls then share one short lease, and the rival removes the entry after the confirmation grace.
+ *
  * Assertions check:
  * - The entry stays for as long as a call counts on it.
  * - An inner level gets a higher token than all before it, and a whole lease.
@@ -16,6 +19,8 @@
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
  *   SEEN          an entry that is reused after an inner level
  *   FRESH_LEASE   a lease that counts from the reuse
+ *   FRESH_GRACE   a short lease that starts again when an unconfirmed entry is reused
+ *   AS_CONFIRMED  an unconfirmed entry that is reused with the remainder of a full lease
  *   NO_EXTEND     an inner level that takes the lease as it is
  *   LATE_RELEASE  an earlier call that still removes its entry
  *   UNANSWERED    an entry that is reused after a write without an answer
@@ -25,6 +30,7 @@
 
 #define CALLS 4
 #define LEASE 4
+#define GRACE 3
 #define PASSES 2
 #define NONE 0
 
@@ -50,6 +56,7 @@ byte known_count;
 bool knows_rival;
 bool is_unanswered;
 bool is_seen;
+bool is_unconfirmed;
 byte passes;          /* of its cohort; PASSES also stands for the end of the 50 ms */
 
 /* For the assertions */
@@ -88,7 +95,7 @@ byte rival_passed;
 
 inline read_record() { known_cas = cas; known_count = count; knows_rival = rival_waits }
 inline raise_count() { count++; cas++; left = LEASE }
-inline begin_lease() { lease = next_lease; next_lease = 0 }
+inline begin_lease() { lease = next_lease; next_lease = 0; is_unconfirmed = false }
 
 /* As in lease/lease_renewal.ipp, a write counts if the record shows a higher COUNT after it. */
 inline renew() {
@@ -129,6 +136,12 @@ inline reuse() {
 #ifdef FRESH_LEASE
   lease = LEASE;
 #endif
+#ifdef FRESH_GRACE
+  lease = (is_unconfirmed -> GRACE : lease);
+#endif
+#ifdef AS_CONFIRMED
+  lease = (is_unconfirmed -> lease + LEASE - GRACE : lease); is_unconfirmed = false;
+#endif
 #ifdef LATE_RELEASE
   late_release = id;
 #endif
@@ -156,6 +169,13 @@ inline hand_over() {
 
 active proctype threads() {
   byte call;
+  if
+  :: atomic { /* In the worst case, the short lease lasts until the rival may remove the entry. */
+       entry == id ->
+       is_unconfirmed = true; left = GRACE; lease = GRACE; read_record(); token = known_cas
+     }
+  :: skip
+  fi;
   for (call : 1 .. CALLS) {
     if
     :: renew()

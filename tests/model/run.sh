@@ -19,7 +19,9 @@ check() {
   cc "$optimisation" -DMEMLIM=12000 -DVECTORSZ=2048 "$storage" \
     "$([ ${#live[@]} -gt 0 ] && echo -DNFAIR=4 || echo -DSAFETY)" -w -o pan pan.c
   ./pan -m6000000 "${live[@]}" >pan.log 2>&1 || true
-  if grep -qE 'max search depth too small|out of memory|aborted \(memory' pan.log; then return 2; fi
+  if grep -qE 'max search depth too small|out of memory|aborted \(memory|MEMLIM bound' pan.log; then
+    return 2
+  fi
   grep -oE 'errors: [0-9]+' pan.log | grep -oE '[0-9]+'
 }
 
@@ -86,6 +88,7 @@ for variant in NO_CLEANUP NO_LOOK; do expect wrong "$variant" -DLIVE -DENDLESS -
 model=log.pml
 small="-DRENEWALS=0 -DREWRITES=0"
 three="-DCLIENTS=3 -DFAULTS=0 -DLEASE=3 -DGRACE=2"
+late="-DLATE_REFRESH -DFAULTS=0 -DREWRITES=0"
 twice="-DATTEMPTS=2 -DFAULTS=0"
 expect right "log: 2 clients, 1 fault" -DFAULTS=1
 # shellcheck disable=SC2086  # several flags each
@@ -93,6 +96,8 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect_long right "log: 2 clients, 2 attempts" $twice -DREWRITES=0
   expect_long right "log: a restart" -DRESTARTS
   expect_long right "log: waiters have an END too" -DGHOSTS_GO
+  expect right "log: a waiter's refresh arrives late" $late -DONE_WAITER
+  expect_long right "log: late refreshes, 2 full clients" $late
   expect right "log: the silent are left out" -DSILENT -DFAULTS=0
   expect right "log: everybody gets in" -DLIVE -DFAULTS=1 $small -DLEASE=3 -DGRACE=2
   if [ "$kind" = --full ]; then
@@ -106,8 +111,11 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect_long wrong "log: PASS" -DPASS $three $small -DM0=S -DM2=S
   expect wrong "log: END_BACK" -DEND_BACK -DRENEWALS=2
   for variant in ENTRY_TOKEN BEYOND_EXPIRY; do expect wrong "log: $variant" -D$variant -DFAULTS=0; done
-  for variant in FROM_MESSAGE MINUS_FOR_BANG GIVEN_UP ALL_PLUS ALL_ASK BELIEVE_END; do
+  for variant in FROM_MESSAGE FROM_POLL MINUS_FOR_BANG GIVEN_UP ALL_PLUS ALL_ASK BELIEVE_END; do
     expect wrong "log: $variant" -D$variant $twice
+  done
+  for variant in BEYOND_END UNACKED_POLL UNACKED_NOTICE ANY_END; do
+    expect wrong "log: $variant" -D$variant $late -DONE_WAITER
   done
   expect_long wrong "log: FORGET_COUNT" -DFORGET_COUNT $twice
   expect wrong "log: BY_WORD" -DSILENT -DBY_WORD $twice
@@ -143,7 +151,8 @@ expect wrong "growth: NO_CONFIRM" -DSTRICT -DNO_CONFIRM
 
 model=reuse.pml
 expect right "reuse: 4 calls, 1 unanswered renewal"
-for variant in SEEN FRESH_LEASE NO_EXTEND LATE_RELEASE UNANSWERED NO_LIMIT ALWAYS_ANEW; do
+for variant in SEEN FRESH_LEASE FRESH_GRACE AS_CONFIRMED NO_EXTEND LATE_RELEASE UNANSWERED \
+  NO_LIMIT ALWAYS_ANEW; do
   expect wrong "reuse: $variant" -D$variant
 done
 
@@ -157,7 +166,7 @@ for variant in NO_MEMO MEMO_FIRST RENEW_IF_SILENT; do expect wrong "restart: $va
 
 model=places.pml
 expect right "places: 2 clients, a move that may stop" -DCLIENTS=2
-for variant in NO_WAIT READ_FIRST EXTEND_ALONE TOKEN_FROM_O NO_ITEM NO_PLACE; do
+for variant in NO_WAIT READ_FIRST EXTEND_ALONE TOKEN_FROM_O NO_ITEM BLIND_POLL NO_PLACE; do
   expect wrong "places: $variant" -DCLIENTS=2 -D$variant
 done
 
