@@ -75,9 +75,10 @@ struct ZLockOptions {
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
   /// See LockOptions::max_pending. A retry of an admitted call is never rejected. Setting a limit
-  /// also lets threads in with_zlock() hand the lock to each other without contacting memcached, so
-  /// their events may show the same fencing token. This shortcut is not used if the application
-  /// can observe the lease, for example through a Lease parameter (see `first_lease`).
+  /// also lets threads in with_zlock() hand the lock to each other without contacting memcached
+  /// even if the client has an observer, whose events may then repeat a fencing token. This
+  /// shortcut is never used if the function can see the lease, as through a Lease parameter (see
+  /// `first_lease`).
   int max_pending = 0;
 
   /// Returns the subset of these options that LockOptions also has.

@@ -116,6 +116,26 @@ TEST_F(BestEffort, AReleaseSucceedsIfTheNextHolderDeletesTheRecordBeforeItIsRead
   EXPECT_EQ(record(), "");
 }
 
+TEST_F(BestEffort, AReleaseReportsTheLossOfALeaseThatAnInnerLockHasExposed) {
+  mcl::RLock inner(client, "key");
+  mcl::with_zlock<Conflict>(client, "key", [&] { inner.lock(); })();
+  const auto waiter = start_waiter();
+  EXPECT_TRUE(inner.extend());  // The holder now knows of the waiter.
+  server.ask("delete memcachedlock:key");
+  EXPECT_EQ(inner.release(), Release::lost);
+}
+
+TEST_F(BestEffort, AReleaseThatDoesNotReadFirstReportsNoFalseLoss) {
+  std::optional<sim::Process> waiter;
+  mcl::with_zlock<Conflict>(client, "key", [&] {
+    waiter = start_waiter();
+    sim::sleep(5s);
+    server.delay_after("append", 900ms);
+  })();
+  EXPECT_EQ(record(), "");
+  EXPECT_EQ(events->count(mcl::EventKind::lost), 0);
+}
+
 TEST_F(BestEffort, ContentionCausesNoFalseLoss) {
   sim::faults = {.server_stall = 0.05, .shortest = 100us, .longest = 10ms};
   for (const mcl::Mode mode : {mcl::Mode::exclusive, shared}) {

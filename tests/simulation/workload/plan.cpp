@@ -89,6 +89,7 @@ void draw_busy_row(Plan& plan) {
   if (!plan.has_busy_row) return;
   plan.keys = {Usage::store};
   plan.guard = RestartGuard::off;
+  plan.has_clients_without_udp = chance(0.5);
   plan.processes = 2;
   plan.threads = 5;
   plan.longest_pause = plan.longest_work / 4;
@@ -96,7 +97,7 @@ void draw_busy_row(Plan& plan) {
 
 void draw_max_pending(Plan& plan) {
   if (plan.has_busy_row) {
-    plan.max_pending = one_of({3, 4, 8});
+    plan.max_pending = one_of({0, 0, 3, 4, 8});
   } else if (uses("max_pending", 0.15)) {
     plan.max_pending = one_of({1, 1, 2, 3});
   }

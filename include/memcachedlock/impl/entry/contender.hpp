@@ -87,10 +87,11 @@ class Contender {
   AttemptResult process_response(Response response);
   void clean_up_after_error(const std::exception& error);
 
-  void note_entry_is_holder(const Record& record);
+  void note_entry_is_holder(const Entry& our_entry);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
-  std::optional<Response> write_if_lease_not_valid(const Record& record, const Snapshot& snapshot);
+  std::optional<Response> write_if_lease_not_valid(const Record& record, const Entry& our_entry,
+                                                   const Snapshot& snapshot);
   /// Rewrites the record with a `cas` that confirms our grant and restarts our lease.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Completes an acquire whose entry holds the lock, and returns Granted. Releases the lock again
@@ -118,9 +119,13 @@ class Contender {
   Contended report_contention(Record record, const AcquireState& state, const Response& response);
   /// Completes the acquire after a notification that we were granted the lock.
   AttemptResult accept_grant_notice(const GrantNotice& grant);
-  /// Whether a waiter that was notified of its grant must confirm the grant in memcached before
-  /// it may use the lock.
-  [[nodiscard]] bool must_confirm_before_use() const;
+  /// Returns the length of the lease with which a granted waiter may start right away, or nothing
+  /// if it must confirm its grant first (entry/grant_decision.hpp).
+  [[nodiscard]] std::optional<std::chrono::milliseconds> short_lease(const Entry& our_entry,
+                                                                     bool has_same_metadata) const;
+  /// Like short_lease(), for an entry that we have read ourselves.
+  [[nodiscard]] std::optional<std::chrono::milliseconds> short_lease_after_read(
+      const Entry& our_entry, const Snapshot& snapshot) const;
 
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
@@ -131,10 +136,6 @@ class Contender {
   ExpiredEntries expired_entries_;  // the expired entries ahead of ours
   Cohort cohort_;                   // counts handoffs between threads of this process
 
-  // Whether a request failed while we were queued, and so may still reach the server. If so, we
-  // confirm a grant before relying on it, because a delayed refresh of our queue entry could
-  // shorten a lease that is not yet confirmed.
-  bool has_unanswered_request_ = false;
   // Whether the previous response showed that our entry is no longer bounded (Entry::is_bounded()),
   // so that waiters wait for its END instead of timing our lease themselves. After an
   // unacknowledged write, write_if_lease_not_valid() requires two consecutive responses that show

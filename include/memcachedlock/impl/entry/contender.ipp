@@ -29,6 +29,7 @@
 #include "../waiting/wait_warnings.hpp"
 #include "cleanup_queue.hpp"
 #include "entry_writer.hpp"
+#include "grant_decision.hpp"
 #include "memcachedlock/error.hpp"
 #include "mode_check.hpp"
 #include "named_owner.hpp"
@@ -168,6 +169,8 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 /// holders or waiters on the key, the `add` would probably fail, so we save a round trip by
 /// appending our entry instead.
 Response Contender::send_first_request() {
+  // A poll that finds our grant can complete the acquire only if it also reads the server metadata.
+  if (entry_.is_in_record && spec().is_fail_open()) return entry_.writer.read_with_metadata();
   if (!may_write_new_entry()) return entry_.writer.read();
   const KeyStats& stats = spec().stats;
   const auto begin_wait = [&] {
@@ -237,8 +240,14 @@ AttemptResult Contender::process_response(Response response) {
     // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
     // leases").
     if (record.holds(entry_.writer.acquisition_id())) {
-      note_entry_is_holder(record);
-      auto next_response = write_if_lease_not_valid(record, response.snapshot);
+      const Entry& our_entry = *record.find(entry_.writer.acquisition_id());
+      note_entry_is_holder(our_entry);
+      if (const auto lease = short_lease_after_read(our_entry, response.snapshot)) {
+        return validate_and_complete_grant(response.snapshot, std::move(record),
+                                           entry_.queue_wait.last_poll().sent_at, *lease,
+                                           GrantConfirmation::pending);
+      }
+      auto next_response = write_if_lease_not_valid(record, our_entry, response.snapshot);
       if (!next_response) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
                                            entry_.writer.last_write().started,
@@ -272,10 +281,7 @@ AttemptResult Contender::process_response(Response response) {
 /// of releases").
 void Contender::clean_up_after_error(const std::exception& error) {
   const bool keeps_queue_position = entry_.is_in_record && spec().retries(error);
-  if (keeps_queue_position) {
-    has_unanswered_request_ = true;
-    return entry_.adopt_queue_entry(entry_.writer.take_acquisition_id());
-  }
+  if (keeps_queue_position) return entry_.adopt_queue_entry(entry_.writer.take_acquisition_id());
 
   // A failed node behind a proxy has no circuit breaker, so one removal per call would swamp the
   // background thread that the other nodes share.
@@ -289,9 +295,8 @@ void Contender::clean_up_after_error(const std::exception& error) {
 
 // When the record shows us as a holder
 
-void Contender::note_entry_is_holder(const Record& record) {
-  const bool is_unconfirmed_grant =
-      entry_.is_in_record && !record.find(entry_.writer.acquisition_id())->confirmed;
+void Contender::note_entry_is_holder(const Entry& our_entry) {
+  const bool is_unconfirmed_grant = entry_.is_in_record && !our_entry.confirmed;
   entry_.is_in_record = true;
   if (is_unconfirmed_grant && entry_.queue_wait.mark_grant_seen())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
@@ -302,9 +307,8 @@ void Contender::note_entry_is_holder(const Record& record) {
 /// response. An uncontended acquire needs no such write, unless several processes share its owner
 /// name.
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
+                                                            const Entry& our_entry,
                                                             const Snapshot& snapshot) {
-  assert(record.holds(entry_.writer.acquisition_id()));
-  const Entry& our_entry = *record.find(entry_.writer.acquisition_id());
   const EntryWriter::LastWrite& last_write = entry_.writer.last_write();
   const milliseconds lease = entry_.writer.lease();
   const bool item_outlives_lease =
@@ -558,14 +562,8 @@ Contended Contender::report_contention(Record record, const AcquireState& state,
   return result;
 }
 
-/// Handles a notification that we were granted the lock. The waiter normally confirms the grant
-/// with a request, which starts its full lease.
-///
-/// With a fail-open lock, the waiter may instead use the lock immediately, while a background
-/// thread sends the confirmation. Other clients give a new holder one lease duration, up to 2 s
-/// (`confirmation_grace`), to confirm before they remove it. An unconfirmed lease therefore lasts
-/// at most that long. We measure the lease from our last poll, which certainly preceded the grant
-/// (PROTOCOL.md, "Rules of notifications").
+// When a waiter learns of its grant
+
 AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
   auto record = Record::parse(grant.record);
   const Entry* const our_entry = record ? record->find(entry_.writer.acquisition_id()) : nullptr;
@@ -576,38 +574,51 @@ AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
   spec().stats.learn(record->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
-  const auto lease =
-      entry_.queue_wait.lease_from_notification(grant, *our_entry, entry_.writer.lease());
-  if (!lease || must_confirm_before_use())
-    return process_response(entry_.writer.extend(*our_entry, entry_.writer.lease()));
+  const auto lease = short_lease(
+      *our_entry, entry_.queue_wait.is_same_metadata(grant.metadata_id, grant.metadata_cas));
+  if (!lease) return process_response(entry_.writer.extend(*our_entry, entry_.writer.lease()));
 
   // The notification contains only our entry. If the record has other entries, add a placeholder
   // for them, so that the release does not treat us as the only entry and delete the item. The
-  // placeholder never reaches the server, because lease_from_notification() has made the CAS id
+  // placeholder never reaches the server, because snapshot_from() has made the CAS id
   // unusable for a rewrite.
   if (!grant.is_only_entry) {
     record->entries.push_back(entry_of(lock_request(), "others"));
     record->entries.back().capacity = exclusive;
   }
-  return validate_and_complete_grant(lease->snapshot, *std::move(record), lease->started,
-                                     lease->length, GrantConfirmation::pending);
+  return validate_and_complete_grant(entry_.queue_wait.snapshot_from(grant), *std::move(record),
+                                     entry_.queue_wait.last_poll().sent_at, *lease,
+                                     GrantConfirmation::pending);
 }
 
-bool Contender::must_confirm_before_use() const {
-  // A fail-closed or renewing holder relies on its full lease, so it cannot leave the
-  // confirmation to a background thread. If the process stalled before that thread ran, another
-  // client could take the lock within 2 s.
-  if (!spec().is_fail_open() || spec().options.renew) return true;
-  // A failed refresh of our queue entry may still be in flight. If it arrives before our
-  // confirmation, it can move the entry's END to an earlier time, whereas afterward it can only
-  // postpone END.
-  if (has_unanswered_request_) return true;
-  // During a server list change, and for a named owner, the notification does not carry enough
-  // information to determine the fencing token.
-  const bool is_list_changing =
-      home_servers_.first() || home_servers_.needs_other_server(*entry_.queue_wait.metadata());
-  if (is_list_changing || lock_request().owner.is_named()) return true;
-  return !can_renew(routed_lock());
+std::optional<milliseconds> Contender::short_lease_after_read(const Entry& our_entry,
+                                                              const Snapshot& snapshot) const {
+  if (our_entry.confirmed) return std::nullopt;
+  const ServerMetadata* const metadata = metadata_in(snapshot);
+  return short_lease(
+      our_entry, metadata != nullptr &&
+                     entry_.queue_wait.is_same_metadata(metadata->id, snapshot.metadata->cas.id));
+}
+
+std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
+                                                   bool has_same_metadata) const {
+  const auto& metadata = entry_.queue_wait.metadata();
+  const auto lease = decide_short_lease(
+      {.is_fail_open = spec().is_fail_open(),
+       .is_renewed = spec().options.renew,
+       .is_lease_visible = spec().relies_on_lease,
+       .is_best_effort = spec().cluster->options().best_effort,
+       .has_named_owner = lock_request().owner.is_named(),
+       .is_server_list_changing =
+           home_servers_.first() || (metadata && home_servers_.needs_other_server(*metadata)),
+       .has_same_metadata = has_same_metadata,
+       .has_unacked_write = entry_.writer.unacked_writes() > 0,
+       .requested_lease = entry_.writer.lease(),
+       .recorded_lease = our_entry.lease,
+       .last_poll = entry_.queue_wait.last_poll(),
+       .now = Clock::now()});
+  // The later confirmation needs a background thread and its connection.
+  return lease && can_renew(routed_lock()) ? lease : std::nullopt;
 }
 
 AttemptResult Contender::accept_handoff(Handoff handoff) {

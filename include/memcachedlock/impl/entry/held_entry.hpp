@@ -19,6 +19,7 @@
 #include "home_servers.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
+#include "memcachedlock/zlock_options.hpp"
 
 namespace memcachedlock::detail {
 
@@ -40,8 +41,8 @@ struct Granted {
   /// Identifies the run of the memcached process, so it changes when the server restarts.
   std::uint64_t incarnation = 0;
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
-  /// When the lease began. A waiter that learned of its grant from a notification does not know the
-  /// exact time, so it conservatively uses the time of its last poll.
+  /// When the lease began. A waiter that has not confirmed its grant does not know the exact time,
+  /// so it conservatively uses the time of the last poll that showed it waiting.
   Clock::time_point started{};
   /// The lease duration. It is at most 2 s (`confirmation_grace`) until the holder has
   /// confirmed the grant in memcached.
@@ -82,9 +83,10 @@ struct HeldEntry {
   [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);
   /// Whether another client has sent us a datagram to say that it is waiting for the lock.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
-  /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
-  /// ServerError.
-  Release release() MCL_REQUIRES(mutex);
+  /// Removes the entry, which passes the lock to the next in the queue. If no code has seen the
+  /// lease,
+  /// an evicted entry may be reported as released. Throws Unavailable, ServerError.
+  Release release(LeaseIs visibility = LeaseIs::visible) MCL_REQUIRES(mutex);
   /// Whether the lock may be released without waiting for the response, which requires that we know
   /// of no other holder or waiter.
   [[nodiscard]] bool can_release_without_waiting() MCL_REQUIRES(mutex);

@@ -111,7 +111,7 @@ HeldEntry::HeldEntry(Granted&& granted)
   lock->stats.note_holder_server_list(lock->server_list_hash);
 }
 
-Release HeldEntry::release() {
+Release HeldEntry::release(LeaseIs visibility) {
   // The write that reclaims the entry after a restart may still be in flight and arrive after this
   // release, so also remove the entry in the background.
   if (is_reclaiming.load()) schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
@@ -119,7 +119,10 @@ Release HeldEntry::release() {
   // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
   // append a removal operation right away. The exception is an expired lease: the item may belong
   // to another application by now, and an append would corrupt it, so the deletion is tried first.
-  const bool should_remove_by_append = has_waiter() && Clock::now() < until.load();
+  const bool should_remove_by_append =
+      (has_waiter() || !is_only_entry()) && Clock::now() < until.load();
+  const RemoveBy append =
+      visibility == LeaseIs::visible ? RemoveBy::append : RemoveBy::append_unchecked;
 
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
@@ -135,7 +138,7 @@ Release HeldEntry::release() {
   // expired, however, a waiter may have removed the entry. In that case pass an empty cache
   // generation, so that the outcome is `lost`.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                      should_remove_by_append ? RemoveBy::append : RemoveBy::deletion_first,
+                      should_remove_by_append ? append : RemoveBy::deletion_first,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
 }
 

@@ -13,12 +13,13 @@
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "entry_writer.hpp"
+#include "grant_decision.hpp"
 
 namespace memcachedlock::detail {
 
 /// The state of one waiter in a lock's queue in memcached. It tracks the time before which other
-/// clients will not remove the waiter's entry. After a grant notification, the waiter may use the
-/// lock without first contacting memcached, but only until that time.
+/// clients will not remove the waiter's entry. A waiter that uses the lock without confirming its
+/// grant may do so only until that time.
 ///
 /// Used by one thread at a time.
 class QueueWait {
@@ -46,8 +47,9 @@ class QueueWait {
   void note_poll(const Record& record, const Entry& our_entry, const Response& response,
                  const EntryWriter::LastWrite& last_write);
   [[nodiscard]] bool has_polled() const noexcept {
-    return last_poll_sent_at_ != Clock::time_point{};
+    return last_poll_.sent_at != Clock::time_point{};
   }
+  [[nodiscard]] const LastPoll& last_poll() const noexcept { return last_poll_; }
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
@@ -56,20 +58,10 @@ class QueueWait {
   /// Records that the acquire has learned of its grant. Returns true only on the first call of a
   /// wait.
   [[nodiscard]] bool mark_grant_seen() noexcept { return !std::exchange(has_seen_grant_, true); }
-  /// The short lease that a notified waiter has without sending a request. It counts from the
-  /// waiter's last poll, because the lock was granted after that poll.
-  struct UnconfirmedLease {
-    Clock::time_point started{};
-    std::chrono::milliseconds length{0};
-    Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
-  };
-  /// Returns the short lease (2 s at most) on which the waiter can rely after the notification
-  /// `grant`, without sending a request. Returns nothing if the waiter must first confirm the
-  /// grant in memcached, for example because less than half of that lease remains or the server
-  /// metadata may have changed.
-  [[nodiscard]] std::optional<UnconfirmedLease> lease_from_notification(
-      const GrantNotice& grant, const Entry& our_entry,
-      std::chrono::milliseconds requested_lease) const;
+  /// Builds the snapshot that stands in for a read of the record after a notification.
+  [[nodiscard]] Snapshot snapshot_from(const GrantNotice& grant) const;
+  /// Whether these ids identify the version of the server metadata that metadata() returns.
+  [[nodiscard]] bool is_same_metadata(std::uint64_t id, std::uint64_t cas_id) const noexcept;
   /// Returns the server metadata as it was first read during this wait.
   [[nodiscard]] const std::optional<VersionedMetadata>& metadata() const noexcept {
     return metadata_;
@@ -79,15 +71,11 @@ class QueueWait {
   const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
-  Clock::time_point enqueued_at_{};        // a time just before the entry was written
-  Clock::time_point last_poll_sent_at_{};  // when the last poll that showed us waiting was sent
-  Clock::time_point entry_valid_until_{};  // other clients do not remove the entry before this time
+  Clock::time_point enqueued_at_{};  // a time just before the entry was written
+  LastPoll last_poll_;
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool has_notify_address_ = false;
-  // Whether memcached keeps the lock's item for at least 2 s (`confirmation_grace`) after our
-  // last poll, which is the longest that we may use the lock without confirming the grant.
-  bool item_outlives_confirm_grace_ = false;
   bool has_seen_grant_ = false;
   std::chrono::milliseconds entry_lifetime_{0};
 };

@@ -23,10 +23,10 @@ QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
 
 milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point enqueued_at) {
   enqueued_at_ = enqueued_at;
-  last_poll_sent_at_ = entry_valid_until_ = {};
+  last_poll_ = {};
   metadata_.reset();
   incarnation_ = 0;
-  has_notify_address_ = item_outlives_confirm_grace_ = has_seen_grant_ = false;
+  has_notify_address_ = has_seen_grant_ = false;
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
   return entry_lifetime_;
@@ -39,15 +39,15 @@ milliseconds QueueWait::extend_entry_lifetime() {
 
 void QueueWait::note_poll(const Record& record, const Entry& our_entry, const Response& response,
                           const EntryWriter::LastWrite& last_write) {
-  last_poll_sent_at_ = response.sent_at;
-  item_outlives_confirm_grace_ =
+  last_poll_.sent_at = response.sent_at;
+  last_poll_.item_outlives_grace =
       record.expiry != 0 &&
       record.expiry >= lock_.server().clock().lease_end_time(confirmation_grace);
   has_notify_address_ = our_entry.notify_address != "-";
   if (our_entry.end == 0) {
-    entry_valid_until_ = Clock::time_point::max();
+    last_poll_.entry_valid_until = Clock::time_point::max();
   } else if (our_entry.end >= last_write.end && our_entry.count >= last_write.count) {
-    entry_valid_until_ = last_write.started + entry_lifetime_;
+    last_poll_.entry_valid_until = last_write.started + entry_lifetime_;
   }
   if (!response.snapshot.was_metadata_requested || metadata_) return;
   metadata_ = response.snapshot.metadata;
@@ -62,33 +62,21 @@ std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::UnconfirmedLease> QueueWait::lease_from_notification(
-    const GrantNotice& grant, const Entry& our_entry, milliseconds requested_lease) const {
-  const milliseconds max_unconfirmed_lease = std::min(confirmation_grace, requested_lease);
-  // An entry that we took over from another thread still stores that thread's lease duration. If it
-  // is shorter than the lease computed here, other waiters could remove the entry while we rely on
-  // it.
-  if (our_entry.lease < max_unconfirmed_lease) return std::nullopt;
-  const auto end = std::min(last_poll_sent_at_ + max_unconfirmed_lease, entry_valid_until_);
-  // If the server metadata has changed, the server list or the fencing epoch may have changed too.
-  const bool is_same_metadata = metadata_ && metadata_->parsed &&
-                                metadata_->parsed->id == grant.metadata_id &&
-                                metadata_->cas.id == grant.metadata_cas;
-  if (end - Clock::now() < max_unconfirmed_lease / 2 || !item_outlives_confirm_grace_ ||
-      !is_same_metadata)
-    return std::nullopt;
-  UnconfirmedLease lease{
-      last_poll_sent_at_, std::chrono::floor<milliseconds>(end - last_poll_sent_at_), {}};
+bool QueueWait::is_same_metadata(std::uint64_t id, std::uint64_t cas_id) const noexcept {
+  return metadata_ && metadata_->parsed && metadata_->parsed->id == id &&
+         metadata_->cas.id == cas_id;
+}
+
+Snapshot QueueWait::snapshot_from(const GrantNotice& grant) const {
   // CAS ids repeat after a restart, so the notification's CAS id is sent only on connections that
   // were opened before `sent_at`. A connection that has been open since before we joined the queue
   // proves that the server has not restarted. If the record has other entries, which the
   // notification omits, choose a time that no connection precedes, so that our partial copy can
   // never overwrite the real record.
   const auto sent_at = grant.is_only_entry ? enqueued_at_ : Clock::time_point::min();
-  lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
-  lease.snapshot.metadata = metadata_;
-  lease.snapshot.incarnation = incarnation_;
-  return lease;
+  return {.lock = Item{{}, {grant.cas, 0, sent_at}},
+          .metadata = metadata_,
+          .incarnation = incarnation_};
 }
 
 }  // namespace memcachedlock::detail

@@ -21,7 +21,10 @@ constexpr int max_acquire_or_release_tries = 1'000;
 /// Which request a removal tries first.
 enum class RemoveBy {
   deletion_first,  ///< deletes the item if it had no other entry when the caller last read it
-  append           ///< appends a removal operation, because the caller's CAS id is probably stale
+  append,          ///< appends a removal operation, because the caller's CAS id is probably stale
+  /// Like `append`, but assumes that the entry was not evicted, which saves a read in best-effort
+  /// mode.
+  append_unchecked
 };
 
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, the item
@@ -31,7 +34,8 @@ enum class RemoveBy {
 /// Sometimes the entry is gone, but the response does not show whether our own request removed it.
 /// The outcome is then `released`, unless the server was restarted or flushed since
 /// `cache_generation` was recorded, in which case it is `lost`. In best-effort mode, it is
-/// `released` if this call has read a record that still contained the entry.
+/// `released` if this call has read a record that still contained the entry, or with
+/// RemoveBy::append_unchecked.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});

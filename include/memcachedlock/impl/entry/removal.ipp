@@ -34,6 +34,7 @@ class EntryRemover {
         cache_generation_(cache_generation) {}
 
   Release run(RemoveBy method) {
+    has_entry_lasted_ = method == RemoveBy::append_unchecked;
     for (int tries = 0; tries < max_acquire_or_release_tries;
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
@@ -50,7 +51,7 @@ class EntryRemover {
 
       // Other clients may compact or delete the record right after our append. Without server
       // metadata, only an earlier read distinguishes that from a lost lock.
-      if (is_best_effort() && !has_seen_entry_ && record_.holds(acquisition_id_)) {
+      if (is_best_effort() && !has_entry_lasted_ && record_.holds(acquisition_id_)) {
         if (const auto outcome = read_record()) return *outcome;
       }
       if (const auto outcome = remove_by_append()) return *outcome;
@@ -84,7 +85,7 @@ class EntryRemover {
       return outcome_for_missing_entry(snapshot);
     record_ = *std::move(current_record);
     cas_ = snapshot.lock->cas;
-    has_seen_entry_ = true;
+    has_entry_lasted_ = true;
     return std::nullopt;
   }
 
@@ -152,7 +153,7 @@ class EntryRemover {
   /// then also reported as released.
   [[nodiscard]] Release outcome_for_missing_entry(const Snapshot& snapshot) const {
     const bool was_entry_kept =
-        is_best_effort() ? has_seen_entry_ : cache_generation_.seems_current_in(snapshot);
+        is_best_effort() ? has_entry_lasted_ : cache_generation_.seems_current_in(snapshot);
     return may_have_removed_entry_ && was_entry_kept ? Release::released : Release::lost;
   }
 
@@ -164,7 +165,8 @@ class EntryRemover {
   const CacheGeneration& cache_generation_;
   // Whether one of our requests had an unknown result, and so may have removed the entry.
   bool may_have_removed_entry_ = false;
-  bool has_seen_entry_ = false;  // A read has shown that the entry lasted until this removal.
+  // Whether a read has shown, or the caller assumes, that the entry lasted until this removal.
+  bool has_entry_lasted_ = false;
 };
 
 }  // namespace

@@ -26,7 +26,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// How long a fail-open waiter that was notified of its grant delays the confirmation. If it
+// How long a fail-open waiter that has started with a short lease delays the confirmation. If it
 // releases the lock sooner, the confirmation is never sent, which saves a request.
 constexpr milliseconds grant_confirmation_delay{50};
 

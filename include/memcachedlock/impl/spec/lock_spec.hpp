@@ -110,9 +110,12 @@ struct LockSpec {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
   /// Returns whether a thread may pass the lock to the next thread of this process without a
-  /// request, by letting it take over the same entry in memcached.
+  /// request, by letting it take over the same entry in memcached. Both threads then have the
+  /// same fencing token, which only an observer can see, and which `max_pending` permits.
   [[nodiscard]] bool may_reuse_entry() const {
-    return options.max_pending > 0 && !relies_on_lease && !has_shared_owner();
+    if (relies_on_lease) return false;
+    const bool are_tokens_observed = cluster->options().observer && !cluster->options().best_effort;
+    return (!are_tokens_observed || options.max_pending > 0) && !has_shared_owner();
   }
   /// Returns whether the owner may acquire the lock again while holding it.
   [[nodiscard]] bool is_reentrant() const noexcept { return type != LockType::lock; }

@@ -1,0 +1,75 @@
+// Decides whether a waiter may use the lock as soon as it learns of its grant, from a notification
+// or a poll (PROTOCOL.md, "Rules of short leases"). The decision is a pure function, so it reads no
+// clock and sends no request.
+//
+// Other clients give a new holder one lease duration, up to 2 s (`confirmation_grace`), to confirm
+// its grant before they remove it. A waiter that starts without confirming has a *short lease*,
+// which ends within that time, and leaves the confirmation to a background thread.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+#include <optional>
+
+#include "../platform/clock.hpp"
+#include "../spec/lifetimes.hpp"
+
+namespace memcachedlock::detail {
+
+/// What a waiter knows from the last read that showed it still waiting.
+struct LastPoll {
+  Clock::time_point sent_at{};
+  /// The END of the waiter's entry does not pass before this time.
+  Clock::time_point entry_valid_until{};
+  /// Whether memcached keeps the item for at least the confirmation grace after the poll.
+  bool item_outlives_grace = false;
+};
+
+struct GrantInputs {
+  bool is_fail_open = false;
+  bool is_renewed = false;
+  bool is_lease_visible = false;
+  bool is_best_effort = false;
+  bool has_named_owner = false;
+  bool is_server_list_changing = false;
+  /// The grant was read along with the same server metadata as at the start of the wait.
+  bool has_same_metadata = false;
+  bool has_unacked_write = false;
+  std::chrono::milliseconds requested_lease{0};
+  std::chrono::milliseconds recorded_lease{0};  ///< the LEASE_MS of the waiter's entry
+  LastPoll last_poll = {};
+  Clock::time_point now{};
+};
+
+/// Returns the length of the short lease, or nothing if the waiter must confirm its grant first.
+/// The lease starts at `last_poll.sent_at`, which certainly preceded the grant.
+[[nodiscard]] constexpr std::optional<std::chrono::milliseconds> decide_short_lease(
+    const GrantInputs& inputs) {
+  // These holders rely on their full lease. If their process stalled before the background thread
+  // had confirmed the grant, another client could take the lock within 2 s.
+  if (!inputs.is_fail_open || inputs.is_renewed) return std::nullopt;
+
+  // The fencing token would depend on another server, or on the owner's other members.
+  if (inputs.is_server_list_changing || inputs.has_named_owner) return std::nullopt;
+
+  // Different metadata may mean a different server list or fencing epoch. Best-effort mode has no
+  // metadata and its records can be evicted, so it confirms every lease that code can rely on.
+  if (inputs.is_best_effort ? inputs.is_lease_visible : !inputs.has_same_metadata)
+    return std::nullopt;
+
+  // A delayed refresh can move the END of an entry backward until the entry is confirmed.
+  if (inputs.has_unacked_write) return std::nullopt;
+
+  // Other clients derive the confirmation grace from the recorded lease, which may be shorter than
+  // ours if we took the entry over from another thread.
+  const auto max_length = std::min(confirmation_grace, inputs.requested_lease);
+  if (inputs.recorded_lease < max_length) return std::nullopt;
+
+  const LastPoll& poll = inputs.last_poll;
+  const auto end = std::min(poll.sent_at + max_length, poll.entry_valid_until);
+  const bool has_time_to_confirm = end - inputs.now >= max_length / 2;
+  if (!has_time_to_confirm || !poll.item_outlives_grace) return std::nullopt;
+  return std::chrono::floor<std::chrono::milliseconds>(end - poll.sent_at);
+}
+
+}  // namespace memcachedlock::detail
