@@ -9,14 +9,17 @@
 #include <pqxx/pqxx>
 #include <string>
 
+#include "handler/connection_pool.hpp"
+
 using namespace std::chrono_literals;
 
 namespace {
 
 struct StaleVersion {};
 
-void deposit(pqxx::connection& connection, int id, long amount) {
-  pqxx::work work(connection);  // READ COMMITTED, the default
+void deposit(ConnectionPool& pool, int id, long amount) {
+  ConnectionPool::Loan loan(pool);  // borrowed under the lock, so waiters hold no connection
+  pqxx::nontransaction work(loan.connection());  // autocommit, without BEGIN and COMMIT
   const std::string where = " WHERE id = " + work.quote(id);
   const pqxx::result found = work.exec("SELECT balance, version FROM wallets" + where);
   const long balance = found.at(0)["balance"].as<long>() + amount;
@@ -25,17 +28,22 @@ void deposit(pqxx::connection& connection, int id, long amount) {
       work.exec("UPDATE wallets SET version = version + 1, balance = " + work.quote(balance) +
                 where + " AND version = " + work.quote(version));
   if (updated.affected_rows() == 0) throw StaleVersion();  // another writer committed first
-  work.commit();
 }
 
 void make_deposits() {
-  pqxx::connection connection;
-  const auto key_fn = [](const pqxx::connection&, int id, long) {
+  ConnectionPool pool(/*address=*/"", /*size=*/16);
+  const auto key_fn = [](const ConnectionPool&, int id, long) {
     return "wallets/" + std::to_string(id);
   };
   const auto locked_deposit = memcachedlock::with_zlock<StaleVersion>(
-      key_fn, deposit, {.timeout = 500ms, .max_attempts = 10});
-  for (int i = 0; i < 3; ++i) locked_deposit(connection, /*id=*/1, /*amount=*/10);
+      key_fn, deposit, {.timeout = 500ms, .max_attempts = 10, .max_pending = 8});
+  for (int i = 0; i < 3; ++i) {
+    try {
+      locked_deposit(pool, /*id=*/1, /*amount=*/10);
+    } catch (const memcachedlock::Overloaded&) {  // deposit() did not run
+      std::cout << "the wallet is busy, try again later\n";
+    }
+  }
 }
 
 pqxx::result execute(const std::string& sql) {
