@@ -5,12 +5,9 @@
 chart_names='{
   "zlock-limited": "with_zlock, max_pending = 8",
   "zlock": "with_zlock",
-  "optimistic": "optimistic, immediate retry",
-  "optimistic-backoff": "optimistic, with backoff",
   "no-lock": "no lock",
   "for-update": "SELECT ... FOR UPDATE",
-  "for-update-limited": "FOR UPDATE, own limit of 8",
-  "advisory-lock": "advisory lock"
+  "for-update-limited": "FOR UPDATE, own limit of 8"
 }'
 
 # chart JSON CASES X FIGURE linear|logarithmic SVG TITLE XLABEL [MORE]: a line for each side, of FIGURE over X,

@@ -1,6 +1,7 @@
 // Many threads of one process, or many processes, wait for one key, which each holds for a while.
 // This library runs beside other locks. All sides take turns in one run. The medians of the rounds
-// are printed, and written as JSON to FILE.
+// are printed, and written as JSON to FILE. compare.sh uses it to compare two commits over
+// loopback, where the CPU time of a handoff is not hidden by network latency.
 //
 //   contended_benchmark FILE [ROUNDS [MILLISECONDS]]
 #include <sys/prctl.h>

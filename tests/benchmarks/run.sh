@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # run.sh [ROUNDS [MILLISECONDS]]: installs what is needed (as root, on Debian 12), builds in release
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
-# the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the charts beside that page.
+# the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the chart beside that page.
+# run.sh --hot-key [ROUNDS [MILLISECONDS]]: builds and runs only hot_key_benchmark, which needs root.
 # run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
 # `tests/run.sh --all` has built in build/release. Installs, builds and keeps nothing, and judges no figure.
 set -euo pipefail
@@ -18,14 +19,19 @@ else
   # shellcheck disable=SC2086  # words
   need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
     libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq \
-    stunnel4 nutcracker $boost_package
+    stunnel4 nutcracker iproute2 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-  cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
+  if [ "${1:-}" = --hot-key ]; then
+    cmake --build $build --target hot_key_benchmark
+    exec $build/tests/benchmarks/hot_key_benchmark "${@:2}"
+  fi
+  cmake --build $build --target uncontended_benchmark scale_benchmark \
     modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
-    conflicts_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
+    hot_key_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
+skipped=77  # the exit status of a benchmark that lacks the privileges it needs
 
 work=$(mktemp -d)
 pids=()
@@ -105,7 +111,7 @@ if $brief; then
   start $programs/threads_benchmark 1 20
   start $programs/service_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
-  start $programs/conflicts_benchmark "$work/conflicts.json" 1 20
+  start $programs/hot_key_benchmark 1 20
   start $programs/burst_benchmark "$work/burst.json"
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
   # These two share the peers' keys, but each side waits for a key that is held.
@@ -113,10 +119,14 @@ if $brief; then
   start $programs/contended_benchmark "$work/contended.json" 1 20
   status=0
   for pid in "${!names[@]}"; do
-    if wait "$pid"; then
+    result=0
+    wait "$pid" || result=$?
+    if [ $result = 0 ]; then
       echo "${names[$pid]} ran to its end"
+    elif [ $result = $skipped ]; then
+      cat "$work/${names[$pid]}.log"
     else
-      echo "${names[$pid]} FAILED with status $?"
+      echo "${names[$pid]} FAILED with status $result"
       cat "$work/${names[$pid]}.log"
       status=1
     fi
@@ -133,15 +143,11 @@ $programs/outage_benchmark
 $programs/faults_benchmark
 $programs/handler_benchmark
 $programs/scale_benchmark $build/scale.json
-$programs/contended_benchmark $build/contended.json "$@"
-conflicts=$build/conflicts.json
-STORES=postgres ROWS="1 1000" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
+$programs/hot_key_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json
 $programs/burst_benchmark $burst
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
-chart $conflicts '.rows == 1' .writers commits_per_second linear examples/guide/conflicts_rate.svg \
-  "Throughput (commits per second)" "Concurrent writers on one row"
 # The shaded seconds are those of the burst in burst_benchmark.cpp.
 chart $burst true .second median_ms logarithmic examples/guide/burst.svg \
   "Median latency, other rows (ms)" "Arrival time (s)" '

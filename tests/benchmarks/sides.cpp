@@ -56,8 +56,7 @@ class Ours final : public Side {
   mcl::Lock lock_;
 };
 
-/// Repeats `add` until it succeeds, and releases by `get` and `delete`, as other libraries on
-/// memcached do.
+/// Repeats `add` until it succeeds, and releases with `delete` without checking the owner.
 class MemcachedPoller final : public Side {
  public:
   MemcachedPoller(const std::string& address, std::chrono::microseconds interval)
@@ -79,17 +78,7 @@ class MemcachedPoller final : public Side {
       pause_about(interval_);
     }
   }
-  void unlock() override {
-    std::size_t length = 0;
-    std::uint32_t flags = 0;
-    memcached_return_t code{};
-    char* found =
-        memcached_get(handle_, key, std::char_traits<char>::length(key), &length, &flags, &code);
-    const bool mine = found != nullptr && std::string_view(found, length) == token_;
-    std::free(found);  // NOLINT: libmemcached's
-    if (!mine) throw std::runtime_error("not ours");
-    memcached_delete(handle_, key, std::char_traits<char>::length(key), 0);
-  }
+  void unlock() override { memcached_delete(handle_, key, std::char_traits<char>::length(key), 0); }
 
  private:
   memcached_st* handle_;
@@ -126,31 +115,39 @@ struct FreeRedis {
 using Redis = std::unique_ptr<redisContext, FreeRedis>;
 using Reply = std::unique_ptr<redisReply, FreeRedis>;
 
-/// What both locks on Redis share: `SET NX PX`, and a script that deletes the key only if it has
-/// our token.
-class RedisLock : public Side {
- public:
-  explicit RedisLock(const std::string& socket) : redis_(connect_to(socket)), token_(new_token()) {}
+/// `socket` is a path, or HOST:PORT.
+Redis connect_to_redis(const std::string& socket) {
+  const auto colon = socket.rfind(':');
+  Redis made(colon == std::string::npos ? redisConnectUnix(socket.c_str())
+                                        : redisConnect(socket.substr(0, colon).c_str(),
+                                                       std::stoi(socket.substr(colon + 1))));
+  if (made == nullptr || made->err != 0) throw std::runtime_error("no Redis at " + socket);
+  return made;
+}
 
- protected:
-  /// `socket` is a path, or HOST:PORT.
-  static Redis connect_to(const std::string& socket) {
-    const auto colon = socket.rfind(':');
-    Redis made(colon == std::string::npos ? redisConnectUnix(socket.c_str())
-                                          : redisConnect(socket.substr(0, colon).c_str(),
-                                                         std::stoi(socket.substr(colon + 1))));
-    if (made == nullptr || made->err != 0) throw std::runtime_error("no Redis at " + socket);
-    return made;
+template <class... Arguments>
+Reply command(const Redis& redis, const char* format, Arguments... arguments) {
+  Reply reply(static_cast<redisReply*>(redisCommand(redis.get(), format, arguments...)));
+  if (reply == nullptr || reply->type == REDIS_REPLY_ERROR) {
+    throw std::runtime_error(std::string("Redis: ") + (reply ? reply->str : redis->errstr));
   }
-  bool try_lock() {
-    const Reply reply(static_cast<redisReply*>(
-        redisCommand(redis_.get(), "SET %s %s NX PX 30000", key, token_.c_str())));
-    return reply != nullptr && reply->type == REDIS_REPLY_STATUS;
+  return reply;
+}
+
+/// Repeats `SET NX PX` until it succeeds, and releases with a script that checks the owner.
+class RedisPoller final : public Side {
+ public:
+  explicit RedisPoller(const std::string& socket)
+      : redis_(connect_to_redis(socket)), token_(new_token()) {}
+  void lock() override {
+    while (command(redis_, "SET %s %s NX PX 30000", key, token_.c_str())->type == REDIS_REPLY_NIL) {
+      pause_about(1ms);
+    }
   }
-  void release_by(const char* script) {
-    const Reply reply(static_cast<redisReply*>(
-        redisCommand(redis_.get(), "EVAL %s 1 %s %s", script, key, token_.c_str())));
-    if (reply == nullptr || reply->type != REDIS_REPLY_INTEGER || reply->integer != 1) {
+  void unlock() override {
+    constexpr const char* script =
+        "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
+    if (command(redis_, "EVAL %s 1 %s %s", script, key, token_.c_str())->integer != 1) {
       throw std::runtime_error("not ours");
     }
   }
@@ -160,58 +157,18 @@ class RedisLock : public Side {
   std::string token_;
 };
 
-/// Repeats `SET NX PX` until it succeeds.
-class RedisPoller final : public RedisLock {
+/// Passes a single token through a list, whose waiters Redis serves in FIFO order. It has no lease.
+class RedisQueue final : public Side {
  public:
-  RedisPoller(const std::string& socket, std::chrono::microseconds interval)
-      : RedisLock(socket), interval_(interval) {}
-  void lock() override {
-    while (!try_lock()) pause_about(interval_);
+  explicit RedisQueue(const std::string& socket) : redis_(connect_to_redis(socket)) {
+    const bool is_first_client = command(redis_, "SETNX %s:created 1", key)->integer == 1;
+    if (is_first_client) unlock();
   }
-  void unlock() override {
-    release_by(
-        "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0");
-  }
+  void lock() override { command(redis_, "BLPOP %s:queue 0", key); }
+  void unlock() override { command(redis_, "RPUSH %s:queue token", key); }
 
  private:
-  std::chrono::microseconds interval_;
-};
-
-/// Waits as Redisson does: a waiter subscribes to a channel on which each release is published.
-/// Then all subscribers try again.
-class RedisSubscriber final : public RedisLock {
- public:
-  explicit RedisSubscriber(const std::string& socket)
-      : RedisLock(socket), channel_(connect_to(socket)) {}
-  void lock() override {
-    if (try_lock()) return;
-    ask("SUBSCRIBE released");
-    while (!try_lock()) next_message();
-    ask("UNSUBSCRIBE released");
-  }
-  void unlock() override {
-    release_by(
-        "if redis.call('get',KEYS[1])==ARGV[1] then redis.call('del',KEYS[1]) "
-        "redis.call('publish','released','') return 1 end return 0");
-  }
-
- private:
-  /// Skips messages that come before the answer.
-  void ask(const char* command) {
-    redisAppendCommand(channel_.get(), command);
-    while (next_message() != (command[0] == 'S' ? "subscribe" : "unsubscribe")) {
-    }
-  }
-  std::string next_message() {
-    void* found = nullptr;
-    if (redisGetReply(channel_.get(), &found) != REDIS_OK) {
-      throw std::runtime_error("Redis: " + std::string(channel_->errstr));
-    }
-    const Reply reply(static_cast<redisReply*>(found));
-    return reply->elements > 0 ? std::string(reply->element[0]->str) : std::string();
-  }
-
-  Redis channel_;
+  Redis redis_;
 };
 #endif
 
@@ -291,38 +248,41 @@ const mcl::MemcachedClient& shared_client(const std::string& memcached) {
 
 std::unique_ptr<Side> redis_side([[maybe_unused]] const std::string& address) {
 #ifdef WITH_HIREDIS
-  return std::make_unique<RedisPoller>(address, 1ms);
+  return std::make_unique<RedisPoller>(address);
 #else
   throw std::runtime_error("the benchmarks were built without hiredis");
 #endif
 }
 
+#ifdef WITH_HIREDIS
+std::unique_ptr<Side> redis_queue_side(const std::string& address) {
+  return std::make_unique<RedisQueue>(address);
+}
+#endif
+
+std::unique_ptr<Side> memcached_add_side(const std::string& address) {
+  return std::make_unique<MemcachedPoller>(address, 5ms);
+}
+
+#ifdef WITH_PQXX
+std::unique_ptr<Side> advisory_side(const std::string& connection_string) {
+  return std::make_unique<PostgresAdvisory>(connection_string);
+}
+#endif
+
 std::vector<NamedSide> all_sides(const std::string& memcached) {
   std::vector<NamedSide> sides;
-  const auto poll = [&](const char* name, std::chrono::microseconds interval) {
-    sides.push_back({name, [memcached, interval](const std::string&) {
-                       return std::make_unique<MemcachedPoller>(memcached, interval);
-                     }});
-  };
   sides.push_back({"memcachedlock", [memcached](const std::string& name) {
                      return std::make_unique<Ours>(shared_client<true>(memcached), name);
                    }});
   sides.push_back({"memcachedlock-polling", [memcached](const std::string& name) {
                      return std::make_unique<Ours>(shared_client<false>(memcached), name);
                    }});
-  poll("memcached-polled-1ms", 1ms);
-  poll("memcached-polled-50ms", 50ms);
 #ifdef WITH_HIREDIS
   if (const char* redis = std::getenv("REDIS_SOCKET"); redis != nullptr) {
-    sides.push_back({"redis-subscribed", [redis = std::string(redis)](const std::string&) {
-                       return std::make_unique<RedisSubscriber>(redis);
+    sides.push_back({"redis-polled-1ms", [redis = std::string(redis)](const std::string&) {
+                       return std::make_unique<RedisPoller>(redis);
                      }});
-    for (const auto interval : {1ms, 50ms}) {
-      sides.push_back({"redis-polled-" + std::to_string(interval.count()) + "ms",
-                       [redis = std::string(redis), interval](const std::string&) {
-                         return std::make_unique<RedisPoller>(redis, interval);
-                       }});
-    }
   }
 #endif
 #ifdef WITH_PQXX

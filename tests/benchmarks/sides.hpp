@@ -1,4 +1,4 @@
-// The locks that the contended benchmark compares, each behind the same two calls.
+// The locks that the benchmarks compare, each behind the same two calls.
 #pragma once
 
 #include <functional>
@@ -27,7 +27,16 @@ struct NamedSide {
 /// The lock by `SET NX PX` at the Redis at HOST:PORT.
 std::unique_ptr<Side> redis_side(const std::string& address);
 
-/// All sides that can run: memcachedlock and polling clients at the address `memcached`, and the
+/// A FIFO lock that waits with `BLPOP` at the Redis at HOST:PORT. Defined only with hiredis.
+std::unique_ptr<Side> redis_queue_side(const std::string& address);
+
+/// The classic `add` and `delete` lock at the memcached at HOST:PORT, polled every 2.5 to 5 ms.
+std::unique_ptr<Side> memcached_add_side(const std::string& address);
+
+/// `pg_advisory_lock` on a connection of its own. Defined only with libpqxx.
+std::unique_ptr<Side> advisory_side(const std::string& connection_string);
+
+/// All sides that can run: memcachedlock at the address `memcached`, and the
 /// peers whose addresses are in the environment: REDIS_SOCKET, a path; POSTGRES, a connection
 /// string; ETCD, a URL.
 std::vector<NamedSide> all_sides(const std::string& memcached);

@@ -1,0 +1,474 @@
+// Writers on several hosts update one PostgreSQL row over a network with latency. The methods
+// alternate within each round, and the medians of the rounds are printed as Markdown tables.
+//
+//   hot_key_benchmark [ROUNDS [MILLISECONDS]]
+//
+// Starts its own servers. Exits with 1 if two holders overlap or an update is lost, and with 77 if
+// it is not permitted to create the network.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <cstdio>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <functional>
+#include <list>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <pqxx/pqxx>
+#include <random>
+#include <stdexcept>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "delayed_network.hpp"
+#include "measure.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "sides.hpp"
+#include "support/between_processes.hpp"
+#include "support/child.hpp"
+#include "support/local_postgres.hpp"
+#include "support/local_server.hpp"
+#include "support/patient_client.hpp"
+#include "support/program.hpp"
+#include "support/temporary_directory.hpp"
+
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+using Clock = std::chrono::steady_clock;
+using Milliseconds = std::chrono::duration<double, std::milli>;
+
+constexpr auto work_time = 2ms;
+
+// Host 0 runs the servers. The ports are always free, because the network is private.
+constexpr int memcached_port = 11211;
+constexpr int redis_port = 6379;
+constexpr int sidecar_port = 22121;
+const std::string server_host = DelayedNetwork::address_of(0);
+const std::string memcached_address = fmt::format("{}:{}", server_host, memcached_port);
+const std::string redis_address = fmt::format("{}:{}", server_host, redis_port);
+const std::string sidecar_address = fmt::format("127.0.0.1:{}", sidecar_port);
+const std::string postgres_address = "user=test dbname=postgres host=" + server_host;
+
+struct Scenario {
+  std::chrono::microseconds delay;  ///< Added to each round trip.
+  std::size_t hosts;
+  std::size_t threads;  ///< Per host.
+};
+
+std::vector<Scenario> scenarios() {
+  if (brief) return {{200us, 2, 2}};
+  return {{200us, 4, 4}, {200us, 8, 1}, {1050us, 4, 4}, {1050us, 8, 1}};
+}
+
+enum class Locking { with_zlock, with_lock, peer, row_lock, row_lock_batched, none };
+
+struct Method {
+  std::string name;
+  Locking locking;
+  mcl::ClientOptions client{};
+  std::string servers = memcached_address;
+  std::function<std::unique_ptr<Side>()> make_peer{};
+
+  /// New clients behind a sidecar are slow until they detect that notifications cannot reach them.
+  [[nodiscard]] std::chrono::milliseconds warm_up_time() const {
+    return servers == sidecar_address ? 1000ms : 100ms;
+  }
+  /// Returns whether a lock is held around the whole update, so that updates must not overlap.
+  [[nodiscard]] bool has_outer_lock() const {
+    return locking == Locking::with_zlock || locking == Locking::with_lock ||
+           locking == Locking::peer;
+  }
+};
+
+std::vector<Method> methods() {
+  const auto peer = [](const char* name, auto make, const std::string& address) {
+    return Method{
+        .name = name, .locking = Locking::peer, .make_peer = [=] { return make(address); }};
+  };
+  return {
+      {"`with_zlock`", Locking::with_zlock},
+      {"`with_zlock`, best-effort", Locking::with_zlock, {.best_effort = true}},
+      {"`with_zlock`, sidecar proxy", Locking::with_zlock, {.best_effort = true}, sidecar_address},
+      {"`with_zlock`, polling", Locking::with_zlock, {.notify = false}},
+      {"`with_lock`", Locking::with_lock},
+      peer("memcached `add`", memcached_add_side, memcached_address),
+#ifdef WITH_HIREDIS
+      peer("Redis `BLPOP`", redis_queue_side, redis_address),
+#endif
+      peer("`pg_advisory_lock`", advisory_side, postgres_address),
+      {"`FOR UPDATE`", Locking::row_lock},
+      {"`FOR UPDATE`, batched commit", Locking::row_lock_batched},
+      {"no lock, retries with backoff", Locking::none}};
+}
+
+pqxx::result execute(pqxx::connection& connection, const std::string& sql) {
+  return pqxx::nontransaction(connection).exec(sql);
+}
+
+/// The network, the servers on host 0, and a twemproxy on each of the other hosts.
+class Cluster {
+ public:
+  explicit Cluster(std::size_t client_hosts)
+      : network_(client_hosts + 1),
+        memcached_(server_host, memcached_port),
+        postgres_(fmt::format(
+            "-c fsync=off -c listen_addresses={} -c hba_file={}", server_host,
+            write_file("hba.conf", "local all all trust\nhost all all samenet trust\n"))) {
+    query("CREATE TABLE hot (version bigint NOT NULL)");
+    start(redis_port, {"redis-server", "--bind", server_host, "--protected-mode", "no", "--save",
+                       "", "--dir", directory_.path()});
+    const std::string pool =
+        write_file("proxy.yml", fmt::format("pool:\n  listen: {}\n  servers:\n    - {}:1\n",
+                                            sidecar_address, memcached_address));
+    for (std::size_t host = 1; host <= client_hosts; ++host) {
+      network_.enter(host);
+      start(sidecar_port, {"nutcracker", "-c", pool, "-a", "127.0.0.1", "-o", "/dev/null"});
+    }
+    wait_out_restart_pause();
+  }
+
+  DelayedNetwork& network() { return network_; }
+
+  pqxx::result query(const std::string& sql) const {
+    pqxx::connection connection(postgres_.address());
+    return execute(connection, sql);
+  }
+
+  /// Returns the median round-trip time from a client host to memcached.
+  Milliseconds measure_round_trip() const {
+    network_.enter(1);
+    const auto side = memcached_add_side(memcached_address);
+    std::array<Milliseconds, 11> times{};
+    for (Milliseconds& time : times) {
+      const auto start = Clock::now();
+      side->lock();
+      side->unlock();
+      time = (Clock::now() - start) / 2;
+    }
+    std::sort(times.begin(), times.end());
+    return times[times.size() / 2];
+  }
+
+ private:
+  /// Returns the file's path. Everyone can read it, because PostgreSQL runs as another user.
+  std::string write_file(const std::string& name, const std::string& contents) const {
+    namespace fs = std::filesystem;
+    std::string path = directory_.path() + '/' + name;
+    std::ofstream(path) << contents;
+    fs::permissions(directory_.path(), fs::perms::others_exec, fs::perm_options::add);
+    fs::permissions(path, fs::perms::others_read, fs::perm_options::add);
+    return path;
+  }
+
+  void start(int port, const std::vector<std::string>& command) {
+    programs_.emplace_back(command);
+    const auto is_listening = [&] {
+      return !Program({"ss", "-ltnH", fmt::format("sport = :{}", port)}).wait().output.empty();
+    };
+    if (!eventually(is_listening)) throw std::runtime_error(command[0] + " did not start");
+  }
+
+  /// Uses a child process, so that the writers do not inherit any state of the library.
+  static void wait_out_restart_pause() {
+    const pid_t child = in_child([] {
+      mcl::Lock lock(patient_client(memcached_address), "first");
+      const std::lock_guard guard(lock);
+      return true;
+    });
+    if (!ended_well(child)) throw std::runtime_error("cannot acquire the first lock");
+  }
+
+  const TemporaryDirectory directory_;
+  DelayedNetwork network_;
+  LocalServer memcached_;
+  LocalPostgres postgres_;
+  std::list<Program> programs_;
+};
+
+/// The state that all writers of one measurement share.
+struct Totals {
+  std::atomic<std::size_t> connected{0};
+  std::atomic<Clock::time_point> start{Clock::time_point::max()};  ///< The end of the warm-up.
+  std::atomic<bool> stop{false};
+
+  std::atomic<int> calls{0};
+  std::atomic<int> attempts{0};
+  std::atomic<double> longest_ms{0};
+
+  std::atomic<int> holders{0};
+  std::atomic<int> overlaps{0};
+  std::atomic<Clock::time_point> idle_since{Clock::now()};
+  std::atomic<double> idle_ms{0};
+
+  void begin_attempt() {
+    ++attempts;
+    if (holders++ != 0) ++overlaps;
+    idle_ms += Milliseconds(Clock::now() - idle_since.load()).count();
+  }
+  void end_attempt() {
+    idle_since = Clock::now();
+    --holders;
+  }
+  void end_call(Clock::time_point begun) {
+    ++calls;
+    const double took = Milliseconds(Clock::now() - std::max(begun, start.load())).count();
+    double longest = longest_ms;
+    while (took > longest && !longest_ms.compare_exchange_weak(longest, took)) {
+    }
+  }
+};
+
+struct StaleVersion {};
+
+/// One thread that increments the row's version in a loop.
+class Writer {
+ public:
+  Writer(const Method& method, const mcl::MemcachedClient& client, const std::string& key,
+         Totals& totals)
+      : totals_(totals), database_(postgres_address), update_(make_update(method, client, key)) {}
+
+  void run() {
+    std::minstd_rand random(std::random_device{}());
+    ++totals_.connected;
+    do {
+      const auto begun = Clock::now();
+      update_with_retries();
+      totals_.end_call(begun);
+      std::this_thread::sleep_for(1us * (random() % 1000));  // the time between two requests
+    } while (!totals_.stop);
+  }
+
+ private:
+  std::function<void()> make_update(const Method& method, const mcl::MemcachedClient& client,
+                                    const std::string& key) {
+    const auto key_fn = [key] { return key; };
+    const auto update = [this] { update_with_version_check(); };
+    switch (method.locking) {
+      case Locking::with_zlock:  // with the options of examples/version_column.cpp
+        return mcl::with_zlock<StaleVersion>(
+            client, key_fn, update, {.timeout = 500ms, .max_attempts = 10, .max_pending = 8});
+      case Locking::with_lock:
+        return mcl::with_lock(client, key_fn, update);
+      case Locking::peer:
+        return [update, side = std::shared_ptr<Side>(method.make_peer())] {
+          const std::lock_guard guard(*side);
+          update();
+        };
+      case Locking::row_lock:
+        return [this] { update_with_row_lock(/*batch_commit=*/false); };
+      case Locking::row_lock_batched:
+        return [this] { update_with_row_lock(/*batch_commit=*/true); };
+      case Locking::none:
+        break;
+    }
+    return update;
+  }
+
+  void update_with_retries() {
+    for (int attempt = 1;; ++attempt) {
+      try {
+        update_();
+        return;
+      } catch (const StaleVersion&) {
+        std::this_thread::sleep_for(mcl::detail::retry_pause(attempt));
+      }
+    }
+  }
+
+  void update_with_version_check() {
+    totals_.begin_attempt();
+    const long version = execute(database_, "SELECT version FROM hot")[0][0].as<long>();
+    std::this_thread::sleep_for(work_time);
+    const pqxx::result updated = execute(
+        database_,
+        fmt::format("UPDATE hot SET version = {} WHERE version = {}", version + 1, version));
+    totals_.end_attempt();
+    if (updated.affected_rows() == 0) throw StaleVersion();
+  }
+
+  void update_with_row_lock(bool batch_commit) {
+    ++totals_.attempts;
+    execute(database_, "BEGIN");
+    const long version = execute(database_, "SELECT version FROM hot FOR UPDATE")[0][0].as<long>();
+    std::this_thread::sleep_for(work_time);
+    const std::string update = fmt::format("UPDATE hot SET version = {}", version + 1);
+    if (batch_commit) {
+      execute(database_, update + "; COMMIT");
+    } else {
+      execute(database_, update);
+      execute(database_, "COMMIT");
+    }
+  }
+
+  Totals& totals_;
+  pqxx::connection database_;
+  const std::function<void()> update_;
+};
+
+/// Runs the writers of one host until they are told to stop.
+void run_writers(const Method& method, std::size_t count, const std::string& key, Totals& totals) {
+  const auto client = brief ? patient_client(method.servers, method.client)
+                            : mcl::MemcachedClient(method.servers, method.client);
+  std::vector<std::jthread> threads;
+  for (std::size_t i = 0; i < count; ++i) {
+    threads.emplace_back([&] { Writer(method, client, key, totals).run(); });
+  }
+}
+
+void verify(const Cluster& cluster, const Method& method, const Totals& totals) {
+  const int lost = totals.calls - cluster.query("SELECT version FROM hot")[0][0].as<int>();
+  if (lost != 0) throw std::runtime_error(fmt::format("{}: {} lost updates", method.name, lost));
+  // A brief run must pass on an overloaded machine, where a short lease can expire during a call.
+  const bool may_overlap =
+      !method.has_outer_lock() || (brief && method.locking == Locking::with_zlock);
+  if (totals.overlaps != 0 && !may_overlap) {
+    throw std::runtime_error(fmt::format("{}: {} overlaps", method.name, totals.overlaps.load()));
+  }
+}
+
+struct Figures {
+  double round_trip_ms = 0;
+  double calls_per_second = 0;
+  double handoff_ms = 0;  ///< The mean time for which the key is idle between two holders.
+  double attempts_per_call = 0;
+  double longest_ms = 0;
+};
+
+Figures measure(Cluster& cluster, const Scenario& scenario, const Method& method,
+                std::chrono::milliseconds time) {
+  cluster.query("TRUNCATE hot; INSERT INTO hot VALUES (0)");
+  cluster.network().set_delay(scenario.delay);
+  Figures figures{.round_trip_ms = cluster.measure_round_trip().count()};
+
+  const Shared<Totals> totals;
+  const std::string key = new_key();
+  std::vector<pid_t> children;
+  for (std::size_t host = 1; host <= scenario.hosts; ++host) {
+    children.push_back(in_child([&] {
+      cluster.network().enter(host);
+      run_writers(method, scenario.threads, key, *totals);
+      return true;
+    }));
+  }
+  if (!eventually([&] { return totals->connected == scenario.hosts * scenario.threads; })) {
+    throw std::runtime_error(method.name + ": the writers did not connect");
+  }
+  std::this_thread::sleep_for(method.warm_up_time());
+
+  totals->start = Clock::now();
+  const int calls_before = totals->calls;
+  totals->attempts = 0;
+  totals->idle_ms = 0;
+  std::this_thread::sleep_for(time);
+  const double calls = totals->calls - calls_before;
+  const std::chrono::duration<double> elapsed = Clock::now() - totals->start.load();
+  figures.calls_per_second = calls / elapsed.count();
+  figures.handoff_ms = totals->idle_ms / calls;
+  figures.attempts_per_call = totals->attempts / calls;
+
+  totals->stop = true;
+  if (!std::all_of(children.begin(), children.end(), ended_well)) {
+    throw std::runtime_error(method.name + ": a writer failed");
+  }
+  figures.longest_ms = totals->longest_ms;  // includes the calls that were still waiting
+  verify(cluster, method, *totals);
+  return figures;
+}
+
+/// The measurements of one scenario, which fill one column of each table.
+struct Column {
+  Scenario scenario;
+  std::map<std::string, std::vector<Figures>> rounds_by_method{};
+
+  [[nodiscard]] double of(const Method& method, double Figures::*figure) const {
+    return median(rounds_by_method.at(method.name), figure);
+  }
+  [[nodiscard]] double round_trip_ms() const {
+    std::vector<Figures> all;
+    for (const auto& [name, rounds] : rounds_by_method)
+      all.insert(all.end(), rounds.begin(), rounds.end());
+    return median(all, &Figures::round_trip_ms);
+  }
+};
+
+std::string throughput_cell(const Column& column, const Method& method) {
+  std::string cell = fmt::format("{:.0f}", column.of(method, &Figures::calls_per_second));
+  if (!method.has_outer_lock()) return cell;
+  return fmt::format("{} ({:.1f})", cell,
+                     column.of(method, &Figures::handoff_ms) / column.round_trip_ms());
+}
+
+std::string latency_cell(const Column& column, const Method& method) {
+  return fmt::format("{:.0f} ({:.1f})", column.of(method, &Figures::longest_ms),
+                     column.of(method, &Figures::attempts_per_call));
+}
+
+void print_table(const char* title, const std::vector<Column>& columns,
+                 std::string (*cell)(const Column&, const Method&)) {
+  fmt::print("\n{}\n\n| Method |", title);
+  std::string rule = "|---|";
+  for (const Column& column : columns) {
+    fmt::print(" {:.1f} ms, {} × {} |", column.round_trip_ms(), column.scenario.hosts,
+               column.scenario.threads);
+    rule += "---|";
+  }
+  fmt::print("\n{}\n", rule);
+  for (const Method& method : methods()) {
+    fmt::print("| {} |", method.name);
+    for (const Column& column : columns) fmt::print(" {} |", cell(column, method));
+    fmt::print("\n");
+  }
+}
+
+void run_benchmark(int rounds, std::chrono::milliseconds time) {
+  std::vector<Column> columns;
+  std::size_t hosts = 0;
+  for (const Scenario& scenario : scenarios()) {
+    columns.push_back({scenario});
+    hosts = std::max(hosts, scenario.hosts);
+  }
+  Cluster cluster(hosts);
+  for (int round = 0; round < rounds; ++round) {
+    for (Column& column : columns) {
+      for (const Method& method : methods()) {
+        column.rounds_by_method[method.name].push_back(
+            measure(cluster, column.scenario, method, time));
+      }
+    }
+  }
+  fmt::print("The columns give the round-trip time and hosts × threads.\n");
+  print_table("Calls per second (handoff in round trips)", columns, throughput_cell);
+  print_table("Longest call in ms (attempts per call)", columns, latency_cell);
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+  const int rounds = argc > 1 ? std::atoi(argv[1]) : 3;
+  const std::chrono::milliseconds time(argc > 2 ? std::atoi(argv[2]) : 1200);
+  if (argc > 3 || rounds < 1 || time < 1ms) {
+    std::fputs("usage: hot_key_benchmark [ROUNDS [MILLISECONDS]]\n", stderr);
+    return 2;
+  }
+  if (!DelayedNetwork::is_permitted()) {
+    std::fputs(
+        "hot_key_benchmark was skipped: it needs root, network namespaces and /dev/net/tun\n",
+        stderr);
+    return 77;
+  }
+  try {
+    run_benchmark(rounds, time);
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "hot_key_benchmark: %s\n", error.what());
+    return 1;
+  }
+}
