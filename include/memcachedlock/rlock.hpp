@@ -26,7 +26,8 @@ namespace memcachedlock {
 /// An RLock that reenters an enclosing ZLock first extends the lease in memcached if both of these
 /// conditions hold:
 /// - The ZLock uses OnUnavailable::proceed or a `first_lease`.
-/// - The time left on the lease is less than the RLock's `timeout`.
+/// - The time left on the lease is less than the RLock's `timeout`. Inside with_zlock(), this
+///   condition is waived if the call has waited for the key or sets `max_pending`.
 ///
 /// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
 /// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).

@@ -136,6 +136,19 @@ TEST_F(BestEffort, AReleaseThatDoesNotReadFirstReportsNoFalseLoss) {
   EXPECT_EQ(events->count(mcl::EventKind::lost), 0);
 }
 
+TEST_F(BestEffort, AStalledWriterThatWasOvertakenReportsTheLoss) {
+  const sim::Process writer([&] {
+    mcl::with_zlock<Conflict>(new_client(), "key", [] {
+      sim::sleep(200ms);
+      sim::this_process::pause(2s);
+    })();
+  });
+  sim::sleep(10ms);
+  start_waiter().join();
+  writer.join();
+  EXPECT_TRUE(contains(sim::standard_error(), "lost"));
+}
+
 TEST_F(BestEffort, ContentionCausesNoFalseLoss) {
   sim::faults = {.server_stall = 0.05, .shortest = 100us, .longest = 10ms};
   for (const mcl::Mode mode : {mcl::Mode::exclusive, shared}) {

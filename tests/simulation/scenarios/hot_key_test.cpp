@@ -160,6 +160,28 @@ TEST_P(HotKey, PassesBetweenThreadsWithoutARequestUnlessCodeCanSeeTheToken) {
   EXPECT_GT(count_free_handoffs(zlocked({.max_pending = 8})), 0);
 }
 
+TEST_P(HotKey, ANestedLockExtendsOnlyALeaseThatStartedUnconfirmed) {
+  const Client client = new_client();
+  const auto nested_call_sends_request = [&] {
+    const long reads = server.counted({"cmd_get"});
+    use_lease(client, [] {});
+    return server.counted({"cmd_get"}) != reads;
+  };
+  const auto call = mcl::with_zlock<Conflict>(client, "key",
+                                              [&] {
+                                                const bool has_extended =
+                                                    nested_call_sends_request();
+                                                EXPECT_FALSE(nested_call_sends_request());
+                                                return has_extended;
+                                              },
+                                              {.timeout = 1s});
+  EXPECT_FALSE(call());
+
+  const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
+  sim::sleep(50ms);
+  EXPECT_TRUE(call());
+}
+
 // The waiter behind the stalled one starts its timer at the grant, and not when the stall ends.
 TEST_P(HotKey, AWaiterThatLearnsOfItsGrantLateHasNoLongerLease) {
   mcl::Lock holder(new_client(), "key");

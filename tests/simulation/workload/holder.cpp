@@ -28,7 +28,8 @@ Time end_of_timeout(const World& world, const Attempt& hold) {
   const Time timeout = hold.host->clock.true_length(hold.options.timeout);
   const bool was_prompt = world.is_calm_for(hold) && hold.has_run_throughout();
   const Time used = timeout / 100 + 100 * world.plan.faults.latency;
-  return (was_prompt ? std::max(hold.asked, hold.acquired - used) : hold.asked) + timeout;
+  const Time earliest = hold.may_accept_outer_lease ? hold.asked - timeout / 100 : hold.asked;
+  return (was_prompt ? std::max(earliest, hold.acquired - used) : earliest) + timeout;
 }
 
 /// A restart alone ends no lease early. A renewed one goes on, if the server is back in time.

@@ -136,7 +136,8 @@ Release HeldEntry::release(LeaseIs visibility) {
   // If our entry is gone and remove_entry() cannot tell who removed it, it reports `released` as
   // long as the server is still in the cache generation that we pass. Once a provisional lease has
   // expired, however, a waiter may have removed the entry. In that case pass an empty cache
-  // generation, so that the outcome is `lost`.
+  // generation, so that the outcome is `lost`. Best-effort mode has no cache generations, and
+  // reads the record first because an expired lease never uses `append`.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       should_remove_by_append ? append : RemoveBy::deletion_first,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);

@@ -37,8 +37,9 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
           .is_provisional = true};
 }
 
-RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length, bool is_confirmed)
     : spec_(spec),
+      started_confirmed_(is_confirmed),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
       current_length_(granted_length),
@@ -65,7 +66,10 @@ bool RenewalPolicy::is_entry_reusable() const {
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.relies_on_lease) return false;
-  if (is_provisional() || is_entry_reusable()) return true;
+  // A lease that started without a write of its own is partly spent, and its entry may be gone.
+  if (is_provisional() || (is_unexposed() && !started_confirmed_)) return true;
+  // With `max_pending`, a nested lock gets a full lease whether or not the entry was reused.
+  if (spec_.options.max_pending > 0 && is_entry_reusable()) return true;
 
   // A nested lock that is fail-open, or that has asked for a first lease itself, does not need a
   // full `timeout` of protection, so it accepts the lease as it is.
