@@ -225,17 +225,48 @@ TEST_P(Proxied, ADeadNodeAffectsOnlyItsOwnKeys) {
   for (std::size_t index = 0; index < threads.size(); ++index) {
     threads[index] = std::jthread([&, index] {
       for (int round = 0; round < 10; ++round) {
-        // A fail-open lock would run unlocked if the circuit breaker had opened.
-        mcl::ZLock<Conflict> live(shared, live_keys[index]);
+        // A fail-open lock could run unlocked, because a loaded machine makes the node look hung.
+        mcl::Lock live(shared, live_keys[index]);
         live.lock();
         EXPECT_TRUE(mcl::inspect(other, live_keys[index]));
         const std::string message =
             message_of<mcl::Unavailable>([&] { lock_once(mcl::Lock(shared, dead_keys[index])); });
         EXPECT_TRUE(contains(message, "check the node"));
+        EXPECT_TRUE(contains(message, "route"));
         EXPECT_EQ(live.release(), mcl::Release::released);
       }
     });
   }
+}
+
+// The server keeps its ends open, so only a reset removes a socket that the client has closed.
+TEST(BestEffort, ADeadNodeLeavesNoClosedSocketsBehind) {
+  const int port = reserve_port();
+  const sockaddr_in address = loopback(port);
+  const int listener = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  ASSERT_GE(listener, 0);
+  const int on = 1;
+  setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+  ASSERT_EQ(bind(listener, reinterpret_cast<const sockaddr*>(&address), sizeof address), 0);
+  ASSERT_EQ(listen(listener, SOMAXCONN), 0);
+  std::vector<int> sockets{listener};
+  std::thread server([&] {
+    const std::string error = "SERVER_ERROR Connection refused\r\n";
+    for (int fd = 0; (fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC)) >= 0;) {
+      send(fd, error.data(), error.size(), MSG_NOSIGNAL);
+      sockets.push_back(fd);
+    }
+  });
+
+  const auto client = best_effort_client("127.0.0.1:" + std::to_string(port));
+  for (int key = 0; key < 100; ++key)
+    EXPECT_THROW(lock_once(mcl::Lock(client, std::to_string(key))), mcl::Unavailable);
+  const std::string count_sockets = "ss -tanH 'dport = :" + std::to_string(port) + "' | wc -l";
+  EXPECT_EQ(std::system(("ss -V && test $(" + count_sockets + ") -lt 50").c_str()), 0);
+
+  shutdown(listener, SHUT_RDWR);
+  server.join();
+  for (const int fd : sockets) close(fd);
 }
 
 TEST_P(Proxied, IsRecommendedToADefaultClient) {

@@ -1,13 +1,11 @@
-// Best-effort mode, on a directly addressed server and behind a proxy with a failed node.
-#include <deque>
-#include <sstream>
+// Best-effort mode on a directly addressed server.
+#include "best_effort.hpp"
 
-#include "event_loop.hpp"
+#include <deque>
+
 #include "scenario.hpp"
 #include "support/contains.hpp"
-#include "support/fault_proxy.hpp"
 #include "support/message_of.hpp"
-#include "support/recorder.hpp"
 
 namespace best_effort_test {
 namespace {
@@ -16,33 +14,6 @@ using mcl::Release;
 struct Conflict {};
 constexpr auto no_token = mcl::FencingToken::unsupported();
 constexpr mcl::Mode shared = mcl::Mode::shared;
-
-class BestEffort : public testing::Test {
- protected:
-  [[nodiscard]] mcl::MemcachedClient new_client() const {
-    return mcl::MemcachedClient(server.address(), {.best_effort = true});
-  }
-  [[nodiscard]] std::string record(const std::string& key = "key") const {
-    return server.get("memcachedlock:" + key);
-  }
-  /// Tries the lock in a new process whose wall clock is ahead by `skew`.
-  [[nodiscard]] bool is_free(sim::Time skew = 0s) const {
-    bool is_acquired = false;
-    sim::Process([&] { is_acquired = mcl::Lock(new_client(), "key").try_lock(); }, {.wall = skew})
-        .join();
-    return is_acquired;
-  }
-  [[nodiscard]] sim::Process start_waiter() const {
-    sim::Process waiter([this] { EXPECT_TRUE(mcl::Lock(new_client(), "key").try_lock_for(1min)); });
-    sim::await([&] { return sim::waiters(server) == 1; });
-    sim::sleep(10ms);
-    return waiter;
-  }
-
-  sim::Server server;
-  const std::shared_ptr<Recorder> events = std::make_shared<Recorder>();
-  const mcl::MemcachedClient client{server.address(), {.observer = events, .best_effort = true}};
-};
 
 TEST_F(BestEffort, UsesOnlyTheItemsOfItsLocks) {
   server.after_command = [](std::string_view command, std::string_view key) {
@@ -225,10 +196,22 @@ TEST_F(BestEffort, TheTtlDoesNotDependOnTheServersClock) {
     sim::this_host().clock.wall = skew;
     mcl::Lock lock(client, "key");
     lock.lock();
-    sim::sleep(30s);
+    sim::sleep(90s);
     EXPECT_NE(record(), "");
     sim::sleep(7s);
     EXPECT_EQ(record(), "");
+  }
+}
+
+TEST_F(BestEffort, ALeaseThatStartsAsTheServerResumesHasOneHolder) {
+  mcl::Lock lock(client, "key", {.timeout = 5s});
+  for (int round = 0; round < 10; ++round) {
+    server.pause(55s);
+    sim::sleep(54'800ms);
+    lock.lock();
+    sim::sleep(4s);
+    EXPECT_FALSE(is_free());
+    EXPECT_EQ(lock.release(), Release::released);
   }
 }
 
@@ -303,230 +286,6 @@ TEST_F(BestEffort, ADefaultLockThatReentersItGetsNoToken) {
     inner.unlock();
   })();
 }
-
-/// A proxy with two nodes. The second one stores the keys that start with "bad".
-class BestEffortProxy : public BestEffort {
- protected:
-  BestEffortProxy() {
-    proxy.follow([this](std::string& request) { return respond(std::exchange(request, {})); });
-  }
-  [[nodiscard]] mcl::MemcachedClient proxy_client(unsigned connections = 8) const {
-    return mcl::MemcachedClient(
-        proxy.address(), {.connections = connections, .observer = events, .best_effort = true});
-  }
-
-  std::string respond(const std::string& request) {
-    std::istringstream lines(request);
-    std::string response;
-    for (std::string command; std::getline(lines, command);) {
-      const bool has_reply = !command.ends_with("noreply\r");
-      const bool fails = time_to_fail && contains(command, failing_prefix);
-      if (std::string value; !command.starts_with("get") && std::getline(lines, value))
-        command += '\n' + value;
-      command += '\n';
-      if (fails) {
-        if (!has_reply && !reports_noreply_errors) continue;
-        ++failures;
-        failed_batches += contains(command, ":good") ? 1 : 0;
-        sim::sleep(*time_to_fail);
-        response += "SERVER_ERROR backend failure\r\n";
-      } else if (!has_reply && delays_writes) {
-        delayed_writes.push_back(command);
-      } else {
-        response += server.ask(command);
-      }
-    }
-    return response;
-  }
-
-  std::optional<sim::Time> time_to_fail;  // Set while the second node is dead or hung.
-  std::string failing_prefix = "memcachedlock:bad";
-  bool reports_noreply_errors = false;
-  bool delays_writes = false;
-  std::vector<std::string> delayed_writes;
-  int failures = 0;
-  int failed_batches = 0;
-  // The proxy's unused upstream connections go here, so that they survive a restart of `server`.
-  const sim::Server upstream;
-  FaultProxy proxy{upstream.port()};
-};
-
-TEST_F(BestEffortProxy, AnOldCasIdDoesNotReleaseTheNextHolder) {
-  mcl::Lock lock(proxy_client(), "key");
-  lock.lock();
-  server.restart();
-  sim::Process([&] {
-    mcl::Lock next(new_client(), "key");
-    next.lock();
-    sim::this_process::kill();
-  }).join();
-  sim::sleep(2s);
-  EXPECT_EQ(lock.release(), Release::lost);
-  EXPECT_FALSE(is_free());
-}
-
-// A waiter measures the lease from the delayed write, so the holder must not mistake that write
-// for a later renewal.
-TEST_F(BestEffortProxy, AWriteThatItsReadOvertookDoesNotCountAsTheNextRenewal) {
-  mcl::Lock lock(proxy_client(), "key");
-  lock.lock();
-  delays_writes = true;
-  EXPECT_THROW((void)lock.extend(), mcl::Error);
-  delays_writes = false;
-  server.ask(delayed_writes.front());
-  const std::string after_delayed_write = record();
-  sim::sleep(100ms);
-  EXPECT_TRUE(lock.extend());
-  EXPECT_NE(record(), after_delayed_write);
-}
-
-TEST_F(BestEffortProxy, AStrayErrorDoesNotFailTheNextRequest) {
-  reports_noreply_errors = true;
-  const auto proxied = proxy_client(1);
-  mcl::Lock bad(proxied, "bad");
-  bad.lock();
-  bad.unlock();  // The first release of a process waits for its response.
-  bad.lock();
-  time_to_fail = 200ms;
-  EXPECT_LT(sim::time_of([&] { bad.unlock(); }), 1ms);
-  EXPECT_TRUE(mcl::Lock(proxied, "good").try_lock());
-}
-
-TEST_F(BestEffortProxy, AProbeThatHitsTheFailedNodeClosesTheBreaker) {
-  const auto is_locked =
-      mcl::with_zlock<Conflict>(proxy_client(), "good", [&] { return !record("good").empty(); });
-  proxy.arm({.fault = FaultProxy::Fault::refuse});
-  EXPECT_FALSE(is_locked());
-  failing_prefix = "^ping";
-  time_to_fail = 0s;
-  proxy.heal();
-  sim::sleep(1s);
-  EXPECT_GT(failures, 0);
-  EXPECT_TRUE(is_locked());
-}
-
-TEST_F(BestEffortProxy, AKeyOfAHungNodeFailsFastForAWhile) {
-  mcl::Lock bad(proxy_client(), "bad");
-  time_to_fail = 400ms;
-  EXPECT_TRUE(contains(message_of<mcl::Unavailable>([&] { bad.lock(); }), "check the node"));
-  sim::sleep(1'500ms);
-  EXPECT_THROW(bad.lock(), mcl::Unavailable);
-  EXPECT_EQ(failures, 1);  // Neither the second call nor a background removal has sent a request.
-  time_to_fail.reset();
-  sim::sleep(200ms);
-  EXPECT_TRUE(bad.try_lock());
-}
-
-/// The parameter is how long the proxy takes to report the failure.
-class BestEffortNode : public BestEffortProxy,
-                       public testing::WithParamInterface<std::chrono::milliseconds> {
- protected:
-  /// Acquires ten locks on each node.
-  void hold_locks(const mcl::LockOptions& options) {
-    for (int index = 0; index < 10; ++index) {
-      bad_locks.emplace_back(proxied, fmt::format("bad{}", index), options).lock();
-      good_locks.emplace_back(proxied, fmt::format("good{}", index), options).lock();
-    }
-  }
-
-  const mcl::MemcachedClient proxied = proxy_client(2);
-  std::deque<mcl::Lock> bad_locks;
-  std::deque<mcl::Lock> good_locks;
-};
-
-TEST_P(BestEffortNode, FailsNoOtherThreadOfABatch) {
-  const auto work = [&](const std::string& key) {
-    mcl::Lock lock(proxied, key);
-    for (int round = 0; round < 30; ++round) {
-      if (key == "bad") {
-        EXPECT_THROW(lock.lock(), mcl::Unavailable);
-      } else {
-        lock.lock();
-        EXPECT_EQ(lock.release(), Release::released);
-      }
-      sim::sleep(1ms);
-    }
-  };
-  time_to_fail = GetParam();
-  std::deque<std::jthread> threads;
-  for (int index = 0; index < 24; ++index) threads.emplace_back(work, fmt::format("good{}", index));
-  sim::sleep(1ms);
-  work("bad");
-  threads.clear();
-  EXPECT_LE(failed_batches, 1);
-  EXPECT_LT(sim::now(), 2s);
-}
-
-TEST_P(BestEffortNode, FailsNoOtherAcquireOfAnEventLoop) {
-  time_to_fail = GetParam();
-  for (int round = 0; round < 2; ++round) {
-    std::deque<mcl::Lock> locks;
-    std::deque<event_loop::Acquire> acquires;
-    constexpr std::size_t bad_index = 15;
-    for (std::size_t index = 0; index < 20; ++index) {
-      locks.emplace_back(proxied,
-                         fmt::format("{}{}-{}", index == bad_index ? "bad" : "good", round, index));
-      acquires.push_back(event_loop::acquire(locks.back()));
-    }
-    EXPECT_THROW(acquires[bad_index].get(), mcl::Unavailable);
-    for (std::size_t index = 0; index < 20; ++index)
-      EXPECT_TRUE(index == bad_index || acquires[index].get());
-    EXPECT_LE(std::exchange(failed_batches, 0), round == 0 ? 2 : 0);
-  }
-}
-
-TEST_P(BestEffortNode, StopsNoRenewalOnOtherNodes) {
-  hold_locks({.renew = true});
-  time_to_fail = GetParam();
-  sim::sleep(70s);
-  for (const auto& lock : good_locks) EXPECT_TRUE(lock.owns_lock());
-  for (const auto& lock : bad_locks) EXPECT_FALSE(lock.owns_lock());
-}
-
-TEST_P(BestEffortNode, StopsNoRemovalOnOtherNodes) {
-  hold_locks({});
-  failing_prefix = "memcachedlock:";
-  time_to_fail = 0s;
-  bad_locks.clear();
-  good_locks.clear();
-  failing_prefix = "memcachedlock:bad";
-  time_to_fail = GetParam();
-  sim::sleep(1s + 20 * GetParam());
-  for (int index = 0; index < 10; ++index) EXPECT_EQ(record(fmt::format("good{}", index)), "");
-}
-
-TEST_P(BestEffortNode, LetsASetExtendAndReleaseItsOtherKeys) {
-  mcl::LockSet set(proxied, {"a", "bad", "good"});
-  set.lock();
-  sim::sleep(3s);  // The CAS ids are now too old, so the failing batch only reads.
-  const std::string before = record("good");
-  time_to_fail = GetParam();
-  EXPECT_THROW((void)set.extend(), mcl::Unavailable);
-  EXPECT_NE(record("good"), before);
-  EXPECT_EQ(set.release(), Release::unavailable);
-  sim::sleep(2s);
-  EXPECT_EQ(record("a") + record("good"), "");
-}
-
-TEST_P(BestEffortNode, LetsAFailOpenSetLockItsOtherKeys) {
-  const auto keys = [] { return std::vector<std::string>{"a", "bad", "good"}; };
-  const auto call = mcl::with_zlock<Conflict>(proxied, keys, [&] {
-    sim::sleep(100ms);
-    EXPECT_NE(record("a"), "");
-    EXPECT_NE(record("good"), "");
-  });
-  time_to_fail = GetParam();
-  for (int round = 0; round < 2; ++round) {
-    failed_batches = 0;
-    EXPECT_LT(sim::time_of(call), 2s);
-    EXPECT_EQ(failed_batches, round == 0 ? 1 : 0);
-    sim::sleep(3s);
-  }
-}
-
-INSTANTIATE_TEST_SUITE_P(, BestEffortNode, testing::Values(0ms, 400ms), [](const auto& setting) {
-  return setting.param == 0ms ? "Dead" : "Hung";
-});
 
 }  // namespace
 }  // namespace best_effort_test

@@ -140,9 +140,7 @@ void draw_harmless_faults(Plan& plan) {
 
 void draw_server_faults(Plan& plan, double probability) {
   if (uses("partitions", probability)) plan.blows.push_back(Blow::partition);
-  // A suspended server starts a TTL from its outdated clock, so the item expires early.
-  if (!plan.has_best_effort() && uses("pauses of servers", probability))
-    plan.blows.push_back(Blow::pause_server);
+  if (uses("pauses of servers", probability)) plan.blows.push_back(Blow::pause_server);
   if (uses("restarts", probability)) plan.blows.push_back(Blow::restart_server);
   if (uses("flushes", probability / 2)) plan.blows.push_back(Blow::flush_server);
 }

@@ -51,10 +51,11 @@ class ServerReplaced final : public ServersDiffer {
 /// its other nodes are still usable.
 class NodeUnavailable final : public Unavailable {
  public:
-  NodeUnavailable(const Unavailable& error, std::chrono::nanoseconds time_to_fail)
-      : Unavailable(error), latency(time_to_fail) {}
-  std::chrono::nanoseconds latency;
+  explicit NodeUnavailable(const Unavailable& error) : Unavailable(error) {}
 };
+inline constexpr const char* node_failed_message =
+    "it has responded with SERVER_ERROR; if it is a proxy, check the nodes behind it, and that it "
+    "has a route for the key prefix of the locks";
 
 /// Ends the errors that a shared cache causes in the default mode.
 inline constexpr const char* best_effort_advice =

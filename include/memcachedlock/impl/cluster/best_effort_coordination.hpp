@@ -22,9 +22,7 @@ class BestEffortCoordination final : public Coordination {
   }
   RestartGuard effective_guard(RestartGuard) const override { return RestartGuard::off; }
 
-  Admission prepare(Server& server, const Key& key, std::chrono::milliseconds,
-                    RestartGuard) override {
-    server.node_failures().throw_if_key_is_skipped(key);
+  Admission prepare(Server&, const Key&, std::chrono::milliseconds, RestartGuard) override {
     return {.is_admitted = true};
   }
   Admission admit(Server&, const Key&, const Snapshot&, std::chrono::milliseconds,

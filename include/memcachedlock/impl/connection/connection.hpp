@@ -45,6 +45,11 @@ class Connection {
   [[nodiscard]] static bool supports_sasl() noexcept;
   /// Must be called before the first request if the client uses SASL authentication.
   void set_password(const std::string& password);
+  /// Makes the connection close with a TCP reset, which leaves no socket in TIME_WAIT. libmemcached
+  /// closes it after every SERVER_ERROR, so a dead node would otherwise exhaust the local ports.
+  /// Must be called before the first request.
+  void close_with_reset();
+  [[nodiscard]] bool closes_with_reset() const noexcept { return closes_with_reset_; }
   /// Must be called before each request. `limit` is the timeout for each wait on the socket. The
   /// first call also resolves the host name, performs the TLS handshake and authenticates with
   /// SASL, where these apply. ClientOptions::connect_timeout bounds the name lookup, and separately
@@ -56,6 +61,7 @@ class Connection {
   [[nodiscard]] bool is_open() const noexcept {
     return first_response_at_ != Clock::time_point::max();
   }
+  [[nodiscard]] Clock::time_point request_sent_at() const noexcept { return request_sent_at_; }
   /// Whether the server has responded since begin().
   [[nodiscard]] bool has_response() const noexcept { return has_response_; }
   /// Whether send_without_reply() was called since the last response.
@@ -153,6 +159,7 @@ class Connection {
   Clock::time_point first_response_at_ = Clock::time_point::max();
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
+  bool closes_with_reset_ = false;
   bool has_response_ = false;
   bool has_unanswered_write_ = false;
   bool was_server_added_to_handle_ = false;

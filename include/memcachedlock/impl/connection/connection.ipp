@@ -375,6 +375,12 @@ void Connection::set_password(const std::string& password) {
     memcached_set_sasl_auth_data(handle_.get(), options_.sasl_user.c_str(), password.c_str());
 }
 
+void Connection::close_with_reset() {
+  // Despite its name, this setting only turns on SO_LINGER with a timeout of 0.
+  set_behavior(handle_.get(), MEMCACHED_BEHAVIOR_NO_BLOCK, 1);
+  closes_with_reset_ = true;
+}
+
 void Connection::begin(std::chrono::milliseconds limit) {
   if (!was_server_added_to_handle_) resolve_and_add_server();
   if (tls_relay_) tls_relay_->begin();

@@ -35,8 +35,7 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
   const Kind kind_if_connection_closed =
       is_new_connection ? Kind::connection_rejected : Kind::disconnected;
   if (code == MEMCACHED_SERVER_ERROR && options.best_effort)
-    return {Kind::node_failed,
-            "it responded with SERVER_ERROR; if it is a proxy, check the nodes behind it"};
+    return {Kind::node_failed, node_failed_message};
   // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
   if (system_errno == EINPROGRESS) return {Kind::disconnected, cannot_connect_message};
   if (system_errno != 0)

@@ -142,8 +142,12 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   }
   if (uses_readings() || record.expiry == 0) return item_expiry;
 
+  // A server that has just resumed from a pause counts a TTL from its outdated clock. The extra
+  // time delays no client, because a crashed holder is removed at its END.
+  constexpr seconds tolerated_server_pause{60};
   // A TTL of 0 would mean no expiry, and memcached cannot express one of more than 30 days.
-  const std::int64_t ttl = std::max<std::int64_t>(record.expiry - min_wall_clock_seconds(), 1);
+  const std::int64_t ttl = std::max<std::int64_t>(record.expiry - min_wall_clock_seconds(), 0) +
+                           tolerated_server_pause.count();
   return ttl <= max_ttl.count() ? static_cast<std::time_t>(ttl) : item_expiry;
 }
 

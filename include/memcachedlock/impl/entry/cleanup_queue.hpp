@@ -35,8 +35,9 @@ enum class WasStored {
 /// batched. A holder passes its lease's expiry as `held_until`, because the lease may have been
 /// lengthened beyond the `timeout` of `lock`.
 ///
-/// At most 10,000 removals can be pending. An entry is left to expire if that limit is reached or
-/// no thread can be started.
+/// At most 10,000 removals can be pending, or 1,000 for entries that a failed node behind a proxy
+/// may have stored. An entry is left to expire if that limit is reached or no thread can be
+/// started.
 void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
                       WasStored was_stored = WasStored::maybe,
                       Clock::time_point held_until = {}) noexcept;

@@ -33,7 +33,6 @@
 #include "memcachedlock/error.hpp"
 #include "mode_check.hpp"
 #include "named_owner.hpp"
-#include "released_ids.hpp"
 #include "removal.hpp"
 #include "renewal_threads.hpp"
 #include "second_server.hpp"
@@ -132,6 +131,12 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
 AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
   if (entry_.writer.acquisition_id().empty()) entry_.writer.new_acquisition_id();
   queue_join_policy_ = queue_join_policy;
+
+  // An acquire that has an entry continues, because removing the entry would need a request too.
+  Server& server = routed_lock().server();
+  if (!entry_.writer.may_have_stored_entry() &&
+      server.node_failures().skips_acquire(spec().key.item(), spec().is_fail_open()))
+    throw server.node_error(spec().key.text());
 
   // Write nothing if the server is known to have restarted so recently that no lock may be granted.
   // A restart that we do not know about yet is detected later, from the response. Skip this check
@@ -283,13 +288,8 @@ void Contender::clean_up_after_error(const std::exception& error) {
   const bool keeps_queue_position = entry_.is_in_record && spec().retries(error);
   if (keeps_queue_position) return entry_.adopt_queue_entry(entry_.writer.take_acquisition_id());
 
-  // A failed node behind a proxy has no circuit breaker, so one removal per call would swamp the
-  // background thread that the other nodes share.
-  if (!entry_.is_in_record && is_instance_of<NodeUnavailable>(error)) {
-    note_released(entry_.writer.acquisition_id());
-  } else if (entry_.is_in_record || entry_.writer.may_have_stored_entry()) {
+  if (entry_.is_in_record || entry_.writer.may_have_stored_entry())
     schedule_removal(routed_lock(), entry_.writer.acquisition_id());
-  }
   entry_.forget();
 }
 

@@ -134,6 +134,20 @@ struct RenewedEntry::BackgroundRenewal {
   // The reason why the lease was not renewed.
   std::string error = {};
   std::optional<Scheduler::Times> next_run = {};
+
+  /// Keeps a key that may be on a failed node from failing the request for the whole batch.
+  bool fail_if_node_may_be_down() noexcept {
+    using Verdict = NodeFailures::Verdict;
+    const HeldEntry& entry = renewal.entry->held_entry;
+    Server& server = entry.lock.server();
+    const Verdict verdict = server.node_failures().decide_background_request(entry.lock->key.item(),
+                                                                             entry.until.load());
+    if (verdict == Verdict::send) return false;
+    error = text_or_out_of_memory(
+        [&] { return std::string(server.node_error(entry.lock->key.text()).what()); });
+    should_report_error = verdict == Verdict::node_has_failed;
+    return true;
+  }
 };
 
 void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
@@ -193,7 +207,7 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();
   return std::max(needs_small_batch ? 1.0 / Server::max_locks_per_request : 0.0,
-                  held_entry.lock.server().batch_share(held_entry.lock->key));
+                  Server::batch_share(held_entry.lock->key));
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under
@@ -222,6 +236,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
   // timeout, so that one nearly expired lease does not abort the request for all the others.
   milliseconds longest_useful_timeout{0};
   for (BackgroundRenewal& attempt : renewals) {
+    if (attempt.fail_if_node_may_be_down()) continue;
     const auto time_until_loss = std::chrono::ceil<milliseconds>(
         attempt.renewal.entry->lease_.loss_deadline() - batch_began_at);
     longest_useful_timeout = std::max(longest_useful_timeout,
@@ -247,7 +262,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds timeout,
     failure = text_or_out_of_memory([&] { return error.what(); });
   }
   for (BackgroundRenewal& attempt : renewals) {
-    if (!attempt.renewal.outcome) {
+    if (!attempt.renewal.outcome && attempt.error.empty()) {
       attempt.did_server_respond = failure.empty();
       attempt.error = text_or_out_of_memory(
           [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });

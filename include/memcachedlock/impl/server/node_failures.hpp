@@ -1,54 +1,89 @@
-// Confines the failure of one node behind a proxy to the keys on that node (PROTOCOL.md,
-// "Best-effort mode"). The client does not know which keys those are until they fail.
+// Confines the failure of one node behind a proxy to the keys on that node (PROTOCOL.md, "Rules of
+// failed nodes").
+//
+// The client cannot tell which node stores a key. A request for a key on a hung node blocks its
+// thread for the proxy's whole timeout, and one such key fails every request that contains it. So
+// while a node is failing, work that can wait is sent only for keys that are known to be healthy,
+// and a background probe tests the other keys.
 #pragma once
 
 #include <atomic>
 #include <chrono>
-#include <map>
+#include <cstddef>
+#include <memory>
+#include <optional>
+#include <set>
+#include <span>
 #include <string>
+#include <unordered_map>
 
-#include "../base/failure.hpp"
 #include "../platform/clock.hpp"
-#include "../platform/fork_guarded.hpp"
-#include "memcachedlock/key.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "memcachedlock/client_options.hpp"
+#include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {
 
-/// Remembers the recent NodeUnavailable errors of one proxy. Thread-safe.
-class NodeFailures {
+/// Tracks the health of the items behind one proxy. Thread-safe.
+class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
  public:
-  void note_failure() noexcept { last_failure_at_.store(Clock::now()); }
-  /// While this is true, different keys must not share a request, because the proxy fails a whole
-  /// request if one of its keys is on the failed node.
-  [[nodiscard]] bool is_any_recent() const noexcept {
-    const auto failed_at = last_failure_at_.load();
-    return failed_at != Clock::time_point{} && Clock::now() < failed_at + std::chrono::seconds(10);
-  }
+  static constexpr std::size_t max_remembered_items = 32'768;
 
-  /// Skips `key` for four times as long as its request took to fail, so that the keys of a hung
-  /// node leave most connections to the other keys.
-  void skip_key(const Key& key, const NodeUnavailable& error) {
-    const auto now = Clock::now();
-    const auto keys = skipped_keys_.lock();
-    std::erase_if(*keys, [&](const auto& skipped) { return skipped.second.until <= now; });
-    keys->insert_or_assign(key.item(), SkippedKey{now + 4 * error.latency, error});
+  NodeFailures(ServerAddress proxy, const ClientOptions& options);
+
+  /// While this is true, the requests of different callers must not be combined, and every release
+  /// must wait for its response.
+  [[nodiscard]] bool is_any_recent() const noexcept {
+    const auto until = failing_until_.load();
+    return until != Clock::time_point{} && Clock::now() < until;
   }
-  void throw_if_key_is_skipped(const Key& key) {
-    if (!is_any_recent()) return;
-    const auto keys = skipped_keys_.lock();
-    const auto found = keys->find(key.item());
-    if (found != keys->end() && Clock::now() < found->second.until)
-      throw NodeUnavailable(found->second.error);
-  }
+  /// Records a SERVER_ERROR that took `latency` to arrive.
+  void note_failure(Clock::duration latency) noexcept;
+  /// Records the items of the request that has failed. Call note_failure() first.
+  void note_failed_items(std::span<const std::string> items) noexcept;
+  void note_healthy_item(const std::string& item) noexcept;
+
+  /// Whether an acquire should fail without sending a request.
+  [[nodiscard]] bool skips_acquire(const std::string& item, bool is_fail_open) noexcept;
+  enum class Verdict { send, wait_for_probe, node_has_failed };
+  /// Decides whether a background renewal or removal, which is useless after `needed_by`, may be
+  /// sent now.
+  [[nodiscard]] Verdict decide_background_request(const std::string& item,
+                                                  Clock::time_point needed_by) noexcept;
 
  private:
-  struct SkippedKey {
-    Clock::time_point until;
-    NodeUnavailable error;
+  class Probe;
+  /// An item is suspect if a request failed that also contained other items.
+  enum class Health { unknown, suspect, failed, healthy };
+  struct ItemState {
+    Health health = Health::unknown;
+    Clock::time_point noted_at{};
+  };
+  struct State {
+    [[nodiscard]] ItemState find(const std::string& item) const MCL_REQUIRES(mutex);
+    void set(const std::string& item, Health health) MCL_REQUIRES(mutex);
+    void forget_all() MCL_REQUIRES(mutex);
+
+    Mutex mutex;
+    // Both maps are keyed by the item's hash. When `newer` is full, it replaces `older`.
+    std::unordered_map<std::size_t, ItemState> newer MCL_GUARDED_BY(mutex);
+    std::unordered_map<std::size_t, ItemState> older MCL_GUARDED_BY(mutex);
+    std::set<std::string> items_to_probe MCL_GUARDED_BY(mutex);
+    std::string last_failed_item MCL_GUARDED_BY(mutex);
+    std::weak_ptr<Probe> probe MCL_GUARDED_BY(mutex);
   };
 
-  std::atomic<Clock::time_point> last_failure_at_{};
-  ForkGuarded<std::map<std::string, SkippedKey>> skipped_keys_;
+  /// Returns what is known about the item, and has it probed unless it is healthy.
+  ItemState look_up_and_probe(const std::string& item) noexcept;
+
+  const ServerAddress proxy_;
+  const std::optional<TlsOptions> tls_;
+  const std::chrono::milliseconds connect_timeout_;
+  const std::chrono::milliseconds operation_timeout_;
+  std::atomic<Clock::time_point> failing_until_{};
+  std::atomic<Clock::time_point> hung_until_{};
+  PerProcess<State> state_;
 };
 
 }  // namespace memcachedlock::detail

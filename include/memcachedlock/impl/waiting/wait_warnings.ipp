@@ -78,12 +78,11 @@ void report_overload(const RoutedLock& lock) noexcept {
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
   // A nonzero `unlocked_call_count` makes report_recovery() log that the server has recovered as
-  // soon as any key is acquired there. So count this call only if the whole server has failed, and
-  // not if the error affects only this key.
+  // soon as any key is acquired there. So count this call only if the server or a node behind it
+  // has failed, and not if the error affects only this key.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_breaker_open();
-  if (is_outage && !is_instance_of<NodeUnavailable>(error))
-    ++lock.server().health().unlocked_call_count;
+  if (is_outage) ++lock.server().health().unlocked_call_count;
   lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
 }
@@ -91,7 +90,9 @@ void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
 void report_recovery(const RoutedLock& lock) noexcept {
   Server& server = lock.server();
   auto& unlocked_call_count = server.health().unlocked_call_count;
-  if (unlocked_call_count.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
+  if (unlocked_call_count.load() == 0 || lock->is_replica || server.breaker().is_open() ||
+      server.node_failures().is_any_recent())
+    return;
   if (const std::size_t unlocked_run_count = unlocked_call_count.exchange(0);
       unlocked_run_count > 0) {
     lock.warn(WarningKind::locks_back, "locking at {} has recovered; calls that ran unlocked: {}",
