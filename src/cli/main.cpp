@@ -186,9 +186,10 @@ void CommandLine::add_common_options() {
   add_duration_option(app, "--request-timeout",
                       "Set the network timeout for connecting and for each response (default: 1s)",
                       [this](milliseconds limit) { common.request_timeout = limit; });
-  app.add_flag("--best-effort", common.best_effort,
-               "Lock on a shared cache or through a proxy, where an eviction, restart or resize "
-               "can admit a second holder (implied by MEMCACHEDLOCK_BEST_EFFORT=on)");
+  app.add_flag(
+      "--best-effort", [this](std::int64_t count) { common.best_effort = count > 0; },
+      "Lock on a shared cache or through a proxy, where an eviction, restart or resize "
+      "can admit a second holder (implied by MEMCACHEDLOCK_BEST_EFFORT=on)");
   app.add_flag("--json", common.json, "Print the output as JSON");
   app.add_option("--colour,--color", color_mode, "Choose when to color the output (default: auto)")
       ->check(CLI::IsMember({"auto", "always", "never"}))

@@ -69,7 +69,7 @@ MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const
   ClientOptions options = options_from_environment();
   if (request_timeout) options.connect_timeout = options.operation_timeout = *request_timeout;
   options.prefix = prefix;
-  if (best_effort) options.best_effort = true;
+  options.best_effort = best_effort.value_or(options.best_effort);
   options.notify = notify;
   options.observer = std::move(observer);
   apply_tls_options(*this, options);
