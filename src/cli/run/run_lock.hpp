@@ -25,6 +25,10 @@ struct RunLock {
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
   /// majority lock has one for each of its servers, and best-effort mode has none.
   [[nodiscard]] std::string tokens() const;
+  /// Returns the causes of lock loss that best-effort mode adds, for use in messages.
+  [[nodiscard]] std::string loss_hint() const {
+    return client.options().best_effort ? " (check for an eviction, restart or clock skew)" : "";
+  }
   /// Cancels --at-least, so that release() frees the keys immediately.
   void waive_at_least();
   /// Releases the lock, and warns if it was lost or cannot be released. Returns true if the release

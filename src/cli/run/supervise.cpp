@@ -30,7 +30,7 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
       options.max_hold.count() > 0 && held_for + tolerance >= options.max_hold;
   warn(fmt::format(
       "{} {}, and another process may hold it now; {}", lock.name(),
-      reached_max_hold ? "reached the --max-hold limit" : "was lost",
+      reached_max_hold ? "reached the --max-hold limit" : "was lost" + lock.loss_hint(),
       options.on_lost == OnLost::ignore ? "the command keeps running" : "terminating the command"));
 }
 

@@ -137,10 +137,17 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_work_outlasted_lease)
     return spec().is_fail_open() ? fail_open_timeout_advice : short_lease_advice;
 
+  const bool is_best_effort = spec().cluster->options().best_effort;
   if (spec().has_growing_lease() && renewal_policy_.current_length() < length) {
+    if (is_best_effort)
+      return "the lease had not yet grown to its full duration; check for an outage, eviction, "
+             "clock skew or a pause of this process, or increase ZLockOptions::first_lease";
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
            "pause of this process, or increase ZLockOptions::first_lease";
   }
+  if (is_best_effort)
+    return "check for a memcached outage, restart, eviction or resize, clock skew between clients, "
+           "a pause of this process, or an operator who broke the lock";
   return "check for a memcached outage, restart or eviction, a pause of this process, or an "
          "operator who broke the lock";
 }
