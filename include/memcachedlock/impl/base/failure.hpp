@@ -57,12 +57,6 @@ inline constexpr const char* node_failed_message =
     "it has responded with SERVER_ERROR; if it is a proxy, check the nodes behind it, and that it "
     "has a route for the key prefix of the locks";
 
-/// Ends the errors that a shared cache causes in the default mode.
-inline constexpr const char* best_effort_advice =
-    "for a shared cache, use best-effort mode (ClientOptions::best_effort or "
-    "MEMCACHEDLOCK_BEST_EFFORT=on), in which an eviction, restart or resize can give a lock two "
-    "holders";
-
 /// Returns whether `error` is a `Kind` or is derived from it.
 template <class Kind>
 [[nodiscard]] bool is_instance_of(const std::exception& error) noexcept {

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "../base/parallel.hpp"
+#include "../net/environment.hpp"
 #include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
@@ -303,7 +304,7 @@ void initialize_all_servers(MembershipTracker& membership_tracker, const Key& ke
   throw Unavailable(
       fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
                   "servers must be reachable when a list is first used ({}); {}{}",
-                  list.text(), unresponsive_server.name(), error, best_effort_advice,
+                  list.text(), unresponsive_server.name(), error, best_effort_advice(),
                   server_removal_advice(list, unresponsive_server)),
       key.text(), unresponsive_server.name());
 }

@@ -8,6 +8,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
+#include "../net/environment.hpp"
 #include "../server/metadata_store.hpp"
 #include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
@@ -187,7 +188,7 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
                   "clients could hold the same lock: configure this client with \"{2}\", for "
                   "example in MEMCACHEDLOCK_SERVERS; {3}. If that list is outdated or wrong, run: "
                   "{4} servers show",
-                  current.list->text(), server.name(), metadata.list.text, best_effort_advice,
+                  current.list->text(), server.name(), metadata.list.text, best_effort_advice(),
                   tool_command(current.list->text(), options_)),
       key);
 }

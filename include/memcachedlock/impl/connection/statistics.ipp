@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "../base/text.hpp"
+#include "../net/environment.hpp"
 #include "error_codes.hpp"
 
 namespace memcachedlock::detail {
@@ -26,7 +27,7 @@ void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
     throw Failure(
         Failure::Kind::bad_response,
         fmt::format("it is a proxy; use the addresses of the memcached servers behind it; {}",
-                    best_effort_advice));
+                    best_effort_advice()));
   }
 
   reading.time = numeric_stat("time");

@@ -1,6 +1,8 @@
 // Reads the environment variables for notifications, TLS, authentication and best-effort mode.
 #pragma once
 
+#include <string>
+
 namespace memcachedlock::detail {
 
 /// Returns whether MEMCACHEDLOCK_NOTIFY disables the UDP notifications that tell waiters they got a
@@ -9,5 +11,8 @@ namespace memcachedlock::detail {
 bool notifications_disabled();
 /// Returns whether MEMCACHEDLOCK_NOTIFY explicitly enables notifications.
 bool notifications_explicitly_enabled();
+
+/// Returns the advice that ends the errors that a shared cache causes in the default mode.
+[[nodiscard]] std::string best_effort_advice();
 
 }  // namespace memcachedlock::detail

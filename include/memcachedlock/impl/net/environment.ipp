@@ -111,4 +111,13 @@ bool notifications_disabled() {
   return true;
 }
 
+std::string best_effort_advice() {
+  const auto state = parse_on_off_setting(trimmed_env_variable("MEMCACHEDLOCK_BEST_EFFORT"));
+  return fmt::format(
+      "for a shared cache, use best-effort mode (ClientOptions::best_effort{}), in which an "
+      "eviction, restart or resize can give a lock two holders",
+      state == OnOffSetting::on ? ", because this client's options override the environment"
+                                : " or MEMCACHEDLOCK_BEST_EFFORT=on");
+}
+
 }  // namespace memcachedlock::detail

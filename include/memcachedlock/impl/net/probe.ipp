@@ -8,6 +8,7 @@
 
 #include "../base/failure.hpp"
 #include "../platform/clock.hpp"
+#include "environment.hpp"
 #include "resolver.hpp"
 #include "socket.hpp"
 
@@ -88,6 +89,10 @@ constexpr const char* binary_only_message =
     "it responded only in the binary protocol; if this persists, choose Protocol::binary, or start "
     "it with another protocol (-B)";
 
+constexpr const char* text_only_message =
+    "it responded in time only in the text protocol; if this persists, start it with another "
+    "protocol (-B), or if it is a proxy, connect without SASL and the binary protocol";
+
 // A TLS 1.2 ClientHello. Every TLS server responds to it, if only with an alert.
 constexpr std::string_view tls_client_hello =
     "\x16\x03\x01\0\x2f\x01\0\0\x2b\x03\x03"
@@ -99,7 +104,7 @@ ServiceProblem transient_problem(std::string text) {
 }
 
 ServiceProblem possible_proxy_problem() {
-  return transient_problem(fmt::format("{}; {}", partial_support_message, best_effort_advice));
+  return transient_problem(fmt::format("{}; {}", partial_support_message, best_effort_advice()));
 }
 
 constexpr const char* tls_required_message =
@@ -148,6 +153,8 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
                                                          const ClientOptions& options,
                                                          bool speaks_text_protocol) try {
   const auto needs_auth = requires_auth(target);
+  if (!needs_auth && query(target, get_request).starts_with("END"))
+    return transient_problem(text_only_message);
   if (!needs_auth) return std::nullopt;
   if (target.address.is_unix_socket())
     return *needs_auth ? std::optional(ServiceProblem{auth_on_unix_socket_message}) : std::nullopt;
@@ -157,9 +164,7 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
   return std::nullopt;
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text_protocol) throw;
-  return transient_problem(
-      "it responded in time only in the text protocol; if this persists, start it with another "
-      "protocol (-B)");
+  return transient_problem(text_only_message);
 }
 
 /// Tries other protocols to identify a server that closed the connection in response to `version`.
@@ -204,7 +209,7 @@ std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
   const bool is_proxy = version.find("mcrouter") != std::string::npos ||
                         statistics->find("STAT proxy_conn_requests ") != std::string::npos;
   return is_proxy ? std::optional(ServiceProblem{
-                        fmt::format("{}; {}", unsuitable_proxy_message, best_effort_advice)})
+                        fmt::format("{}; {}", unsuitable_proxy_message, best_effort_advice())})
                   : std::nullopt;
 }
 
