@@ -91,9 +91,11 @@ struct Diagnosis {
 /// Problems with the server are reported in Diagnosis::problem() instead of being thrown. The check
 /// does not modify the server in the default mode. Thread-safe.
 ///
-/// In best-effort mode, the check reads no statistics. It writes five small items that expire after
-/// 10 s, and reports a problem if compare-and-swap is disabled or commands are reordered. Only the
-/// round-trip times, `compare_and_swap`, `notified` and the certificate fields are set.
+/// In best-effort mode, the check writes five small temporary items and opens about 20 connections,
+/// one after another. It reports a problem if the server lacks compare-and-swap, stores nothing,
+/// reorders commands, keeps expired items or is a load balancer. Only the round-trip times,
+/// `compare_and_swap`, `notified` and the certificate fields are set. If the address supports
+/// `stats`, so are `version` and `clock_offset`, which for a proxy describe the proxy itself.
 /// @param rounds The number of round trips to time, from 1 to 1,000,000 (default: 100). The
 ///   measurement stops after 2 s.
 /// @throws InvalidServers if `server` is not in the client's server list.

@@ -57,11 +57,11 @@ void measure_round_trips(detail::Server& server, const Key& key, int rounds, Dia
   result.round_trip_p99 = round_trip_times[round_trip_times.size() * 99 / 100];
 }
 
-/// Returns the server's settings, or an empty map if it rejects the command, as some managed
-/// services do.
-detail::Statistics settings_of(detail::Server& server) {
+/// Returns the response to `stats <group>`, or an empty map if the server rejects the command, as
+/// some proxies and managed services do.
+detail::Statistics optional_statistics(detail::Server& server, const char* group) {
   try {
-    return server.statistics("settings");
+    return server.statistics(group);
   } catch (const Error&) {
     return {};
   }
@@ -87,14 +87,19 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   return pending_grant.is_granted();
 }
 
+void set_version_and_clock(const detail::Statistics& stats, Diagnosis& result) {
+  const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
+  result.version = text_stat(stats, "version");
+  if (stats.contains("time"))
+    result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
+}
+
 void read_statistics_and_metadata(const MemcachedClient& client, detail::Server& server,
                                   const Key& unused_key, Diagnosis& result) {
   const auto stats = server.statistics("");
-  const auto settings = settings_of(server);
-  const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
-  result.version = text_stat(stats, "version");
+  set_version_and_clock(stats, result);
+  const auto settings = optional_statistics(server, "settings");
   result.uptime = seconds_stat(stats, "uptime");
-  result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
   result.tells_settings = !settings.empty();
   result.compare_and_swap = text_stat(settings, "cas_enabled") != "no";
   result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
@@ -135,15 +140,34 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   }
 }
 
-/// Throws ServerError unless the server has compare-and-swap and executes pipelined commands in
-/// order. A single write and read are rarely swapped, but a proxy that spreads a long series of
-/// appends over several connections almost always shuffles them.
+[[noreturn]] void throw_unsuitable(const detail::Server& server, std::string_view problem) {
+  throw ServerError(fmt::format("{} {}", server.name(), problem), {}, server.name());
+}
+
+/// Throws ServerError if new connections do not find an item that `server` has stored. A random
+/// choice between two nodes passes all five calls from check_writes() once in a million runs.
+void check_other_connections(detail::Server& server, const Key& key) {
+  constexpr int connection_count = 4;
+  for (int number = 0; number < connection_count; ++number) {
+    detail::Server probe(server.address(), server.options());
+    // The second read rules out that the item was evicted in the meantime.
+    if (!probe.read_lock(key).lock && server.read_lock(key).lock)
+      throw_unsuitable(server,
+                       "sends connections to different nodes, like a load balancer, so locks do "
+                       "not exclude each other; route each key to a single node");
+  }
+}
+
+/// Throws ServerError unless the server stores and deletes items as locks require, and executes
+/// pipelined commands in order. A single write and read are rarely swapped, but a proxy that
+/// spreads a long series of appends over several connections almost always shuffles them.
 void check_writes(detail::Server& server) {
   using Command = detail::Connection::Command;
   constexpr int attempts = 5;
   constexpr int append_count = 100;
   constexpr std::time_t ttl_seconds = 10;
   const std::string& prefix = server.options().prefix;
+  bool was_any_stored = false;
   for (int attempt = 0; attempt < attempts; ++attempt) {
     const Key key =
         *Key::from_item(prefix, fmt::format("{}^doctor{}", prefix, detail::random_bits()));
@@ -161,14 +185,25 @@ void check_writes(detail::Server& server) {
     const auto item = server.write_and_read_items(writes, {}).front().lock;
     if (!item) continue;  // The item may have been evicted.
     if (item->cas.id == 0) detail::throw_no_cas(server, key);
-    if (item->value == expected) continue;
-    throw ServerError(
-        fmt::format("{} reorders or drops commands, so free locks can stay blocked until a lease "
-                    "expires; if it is twemproxy, set server_connections to 1, and route each key "
-                    "to a single node",
-                    server.name()),
-        {}, server.name());
+    if (item->value != expected)
+      throw_unsuitable(
+          server,
+          "reorders or drops commands, so free locks can stay blocked until a lease expires; if it "
+          "is twemproxy, set server_connections to 1, and route each key to a single node");
+    was_any_stored = true;
+    check_other_connections(server, key);
+
+    // A release deletes an item by storing an empty value with an expiry in the past.
+    const bool was_deleted = server.compare_and_delete(key, item->cas) == detail::CasResult::done;
+    if (was_deleted && server.read_lock(key).lock)
+      throw_unsuitable(server,
+                       "keeps expired items, so a released key cannot be locked again; if it is a "
+                       "proxy, use a route that does not rewrite TTLs");
   }
+  if (!was_any_stored)
+    throw_unsuitable(server,
+                     "does not retain stored items; check that it has enough memory (-m), and that "
+                     "it routes each key to a single node");
 }
 
 }  // namespace
@@ -192,6 +227,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.tells_settings = false;
       check_writes(server);
       result.compare_and_swap = true;
+      // twemproxy closes the connection on `stats`, which the client must not count as an outage.
+      detail::Server probe(address, client.options());
+      set_version_and_clock(optional_statistics(probe, ""), result);
     } else {
       read_statistics_and_metadata(client, server, unused_key, result);
     }
