@@ -29,7 +29,8 @@ class AccountHandler {
       : pool_(std::move(database), /*size=*/16) {  // at least 2 * max_pending per hot key
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
-    options.connect_timeout = options.operation_timeout = 50ms;  // bypass a slower memcached
+    // Bypass a slow server. A shared cache keeps the defaults, so that its proxy times out first.
+    if (!options.best_effort) options.connect_timeout = options.operation_timeout = 50ms;
     const memcachedlock::MemcachedClient client(servers, options);
     const memcachedlock::ZLockOptions limits{
         .timeout = 500ms,    // lease duration: the longest that one attempt holds its key
