@@ -13,7 +13,8 @@ const auto send_invoices =  // the code under test
 struct Invoices : testing::Test {
   Invoices() { memcachedlock::set_default_client(client); }
   memcachedlock::testing::Server server;
-  const memcachedlock::MemcachedClient client{server.address()};
+  // Use the same mode as your application, because the modes handle restarts differently.
+  const memcachedlock::MemcachedClient client{server.address(), {.best_effort = false}};
 };
 
 TEST_F(Invoices, ALostLockIsReported) {
@@ -38,6 +39,12 @@ TEST_F(Invoices, AreNotSentInAnOutage) {
 
 TEST_F(Invoices, KeepTheirLockOverARestart) {
   EXPECT_NO_THROW(send_invoices([&] { server.restart(); }));
+}
+
+TEST_F(Invoices, LoseTheirLockOverARestartInBestEffortMode) {
+  memcachedlock::set_default_client(
+      memcachedlock::MemcachedClient(server.address(), {.best_effort = true}));
+  EXPECT_THROW(send_invoices([&] { server.restart(); }), memcachedlock::LeaseLost);
 }
 
 }  // namespace
