@@ -39,6 +39,7 @@ memcachedlock_example(outer_transaction outer_transaction.cpp SQLite SQLite::SQL
 memcachedlock_example(pages pages.cpp GoogleTest GTest::gtest_main)
 memcachedlock_example(postgres postgres.cpp libpqxx PkgConfig::PQXX)
 memcachedlock_example(quickstart quickstart.cpp SQLite SQLite::SQLite3)
+memcachedlock_example(replace_add_lock replace_add_lock.cpp libmemcached PkgConfig::LIBMEMCACHED)
 memcachedlock_example(rocksdb rocksdb.cpp RocksDB PkgConfig::ROCKSDB)
 memcachedlock_example(sqlite sqlite.cpp SQLite SQLite::SQLite3)
 memcachedlock_example(stampede stampede.cpp libmemcached PkgConfig::LIBMEMCACHED)

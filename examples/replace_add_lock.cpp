@@ -1,0 +1,69 @@
+// Replaces a lock that is built on memcached's `add` command in two rolling deploys. Each version
+// shares a lock with the previous one, so their jobs do not overlap.
+#include <libmemcached-1.0/memcached.h>
+
+#include <chrono>
+#include <functional>
+#include <iostream>
+#include <memcachedlock/memcachedlock.hpp>
+#include <memory>
+#include <string_view>
+
+using namespace std::chrono_literals;
+
+namespace {
+
+using Job = std::function<void()>;
+
+/// Stands for your existing lock. It is not acquired if memcached is down.
+class AddLock {
+ public:
+  AddLock(const memcachedlock::ServerAddress& server, std::chrono::seconds ttl) {
+    memcached_server_add(cache_.get(), server.host.c_str(), server.port);
+    is_held_ = memcached_add(cache_.get(), key.data(), key.size(), "1", 1,
+                             static_cast<time_t>(ttl.count()), 0) == MEMCACHED_SUCCESS;
+  }
+  ~AddLock() {
+    if (is_held_) memcached_delete(cache_.get(), key.data(), key.size(), 0);
+  }
+  AddLock(const AddLock&) = delete;
+  AddLock& operator=(const AddLock&) = delete;
+
+  [[nodiscard]] bool is_held() const { return is_held_; }
+
+ private:
+  static constexpr std::string_view key = "lock:feeds";
+  std::unique_ptr<memcached_st, void (*)(memcached_st*)> cache_{memcached_create(nullptr),
+                                                                memcached_free};
+  bool is_held_ = false;
+};
+
+/// Each function returns whether it ran the job.
+struct JobRunner {
+  memcachedlock::MemcachedClient client;
+  std::chrono::seconds ttl = 5min;
+
+  [[nodiscard]] bool first_deploy(const Job& job) const {
+    const AddLock old_lock(client.servers().front(), ttl);  // adds the item "lock:feeds"
+    return old_lock.is_held() && second_deploy(job);
+  }
+
+  [[nodiscard]] bool second_deploy(const Job& job) const {
+    const auto key_fn = [] { return "jobs/feeds"; };
+    return memcachedlock::with_lock(client, key_fn, job, {.timeout = ttl}).try_call();
+  }
+};
+
+}  // namespace
+
+int main() {
+  auto options = memcachedlock::options_from_environment();
+  options.best_effort = true;
+  const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
+
+  const JobRunner runner{.client = client};
+  if (!runner.first_deploy([] { std::cout << "fetching the feeds\n"; })) std::cout << "skipped\n";
+}
+
+// Prints:
+// fetching the feeds
