@@ -2,6 +2,7 @@
 // the job, and all that start within the next ten minutes skip it.
 #include <chrono>
 #include <exception>
+#include <functional>
 #include <iostream>
 #include <memcachedlock/memcachedlock.hpp>
 
@@ -9,11 +10,20 @@ using namespace std::chrono_literals;
 
 void make_reports() { std::cout << "making the reports\n"; }
 
+memcachedlock::LockOptions job_options() {
+  return {.renew = true, .at_least = 10min, .max_hold = 1h};
+}
+
+bool run_once(const memcachedlock::MemcachedClient& client, const std::function<void()>& job,
+              const memcachedlock::LockOptions& options = job_options()) {
+  const auto key_fn = [] { return "reports"; };
+  return memcachedlock::with_lock(client, key_fn, job, options).try_call();
+}
+
 int main() {
   try {
-    const auto job = memcachedlock::with_lock([] { return "reports"; }, make_reports,
-                                              {.renew = true, .at_least = 10min});
-    if (!job.try_call()) std::cout << "skipped, because the key is locked\n";
+    const auto client = memcachedlock::MemcachedClient::from_environment();
+    if (!run_once(client, make_reports)) std::cout << "skipped, because the key is locked\n";
   } catch (const std::exception& error) {
     std::cerr << error.what() << '\n';  // the job failed, the lock was lost or memcached is down
     return 1;

@@ -1,16 +1,18 @@
 // Prevents a cache stampede: when an entry is missing, one process rebuilds it while the others
-// wait and then read it. The locks live on the same memcached as the cache.
+// poll the cache. The locks live on the same memcached as the cache.
 #include <libmemcached-1.0/memcached.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <cstdlib>
+#include <functional>
 #include <iostream>
 #include <memory>
-#include <mutex>
 #include <optional>
+#include <stdexcept>
 #include <string>
 #include <thread>
 
@@ -53,19 +55,60 @@ std::string build_report() {
   return "42 orders";
 }
 
-std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& cache) {
+struct Busy : std::runtime_error {
+  Busy() : std::runtime_error("too many threads are waiting for the report") {}
+};
+
+/// Counts a thread that waits for or rebuilds the entry, so that one entry cannot occupy every
+/// thread. LockOptions::max_pending would not count the threads that sleep between attempts.
+class PendingCall {
+ public:
+  static constexpr int limit = 64;
+
+  PendingCall() {
+    if (++count <= limit) return;
+    --count;
+    throw Busy();
+  }
+  ~PendingCall() { --count; }
+  PendingCall(const PendingCall&) = delete;
+  PendingCall& operator=(const PendingCall&) = delete;
+
+ private:
+  static inline std::atomic<int> count = 0;
+};
+
+/// Returns whether the caller got the lock, or std::nullopt if memcached failed.
+std::optional<bool> try_acquire(memcachedlock::Lock& lock) {
+  try {
+    return lock.try_lock();
+  } catch (const memcachedlock::Unavailable&) {
+    return std::nullopt;
+  } catch (const memcachedlock::ServerError&) {
+    return std::nullopt;
+  }
+}
+
+std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& cache,
+                          const std::function<std::string()>& build = build_report,
+                          std::chrono::milliseconds max_wait = 5s) {
   if (auto report = cache.get("report")) return *report;
 
-  memcachedlock::Lock lock(
-      client, "rebuild/report",
-      {.timeout = 5s, .renew = true, .on_unavailable = memcachedlock::OnUnavailable::proceed});
-  const std::unique_lock guard(lock, 1min);  // continues without the lock after a minute
+  const PendingCall pending;  // throws Busy if 64 threads are already here
+  const auto deadline = std::chrono::steady_clock::now() + max_wait;
+  memcachedlock::Lock lock(client, "rebuild/report",
+                           {.timeout = 3s, .renew = true, .max_hold = 10s});
+  bool should_rebuild = try_acquire(lock).value_or(true);  // do not wait for a cache that is down
+  for (int poll = 1; !should_rebuild && std::chrono::steady_clock::now() < deadline; ++poll) {
+    std::this_thread::sleep_for(50ms);
+    if (auto report = cache.get("report")) return *report;
+    if (poll % 10 == 0) should_rebuild = try_acquire(lock).value_or(false);  // outlasts a stall
+  }
 
-  // Another process may have rebuilt the entry while this one was waiting.
-  if (auto report = cache.get("report")) return *report;
-  std::string report = build_report();
+  if (auto report = cache.get("report")) return *report;  // a rebuild may have just finished
+  std::string report = build();
   cache.set("report", report, 10min);
-  return report;
+  return report;  // the lock's destructor releases it
 }
 
 }  // namespace

@@ -9,6 +9,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      podReplacementPolicy: Failed  # a terminating pod still holds the lock
       template:
         metadata: {labels: {memcachedlock: client}}
         spec:
@@ -16,8 +17,14 @@ spec:
           containers:
             - name: reports
               image: reports:1.0  # your image, with memcachedlock and the job
-              command: [memcachedlock, run, reports, --lease=30s, --wait=1m, --at-least=1h, --conflict-exit-code=0, --]
-              args: [make-reports]
+              command: [memcachedlock, run, reports, --lease=30s, --wait=1m, --at-least=1h, --max-hold=2h, --conflict-exit-code=0, --]
+              args: [sh, -c, 'trap "exit 143" TERM; "$@"', sh, make-reports]
               env:
                 - name: MEMCACHEDLOCK_SERVERS
                   value: locks-0.locks.shop.svc,locks-1.locks.shop.svc,locks-2.locks.shop.svc
+              securityContext:
+                runAsNonRoot: true
+                runAsUser: 10001  # a user that can run your job
+                allowPrivilegeEscalation: false
+                capabilities: {drop: [ALL]}
+                seccompProfile: {type: RuntimeDefault}

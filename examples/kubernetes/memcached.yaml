@@ -14,7 +14,19 @@ spec:
   template:
     metadata: {labels: {app: locks}}
     spec:
-      containers: [{name: memcached, image: "memcached:1.6", args: ["-M"]}]
+      containers:
+        - name: memcached
+          image: memcached:1.6
+          args: ["-M", "-m", "64"]
+          resources:  # pods that stay within their requests are evicted last
+            requests: {cpu: 100m, memory: 128Mi}
+            limits: {memory: 128Mi}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 11211
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:  # at most one server per node, so three nodes are required
           requiredDuringSchedulingIgnoredDuringExecution:

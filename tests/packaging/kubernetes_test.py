@@ -31,6 +31,14 @@ names = [f"locks-{index}.{servers['serviceName']}.shop.svc" for index in range(s
 assert container["env"] == [{"name": "MEMCACHEDLOCK_SERVERS", "value": ",".join(names)}]
 assert len(cron["schedule"].split()) == 5
 assert pod["spec"]["restartPolicy"] == "Never"
+assert cron["jobTemplate"]["spec"]["podReplacementPolicy"] == "Failed"
+
+[server] = servers["template"]["spec"]["containers"]
+assert server["resources"]["requests"].keys() == {"cpu", "memory"}
+for context in server["securityContext"], container["securityContext"]:  # the "restricted" Pod Security level
+    assert context.pop("runAsUser") > 0
+    assert context == {"runAsNonRoot": True, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
+                       "seccompProfile": {"type": "RuntimeDefault"}}
 
 client_pods = {"podSelector": {"matchLabels": pod["metadata"]["labels"]}}
 server_pods = {"podSelector": {"matchLabels": server_labels}}
@@ -42,7 +50,7 @@ assert specs["networking.k8s.io/v1", "NetworkPolicy", "lock-clients"] == {
 assert specs["networking.k8s.io/v1", "NetworkPolicy", "lock-servers"] == {
     **server_pods, "policyTypes": ["Ingress"], "ingress": [{"from": [client_pods], "ports": tcp}]}
 
-command = container["command"]
+command = container["command"] + container["args"][:-1]
 options = dict(word.split("=") for word in command if "=" in word)
 lease, wait, at_least = (int(options[name][:-1]) * {"s": 1, "m": 60, "h": 3600}[options[name][-1]]
                          for name in ("--lease", "--wait", "--at-least"))
@@ -56,8 +64,24 @@ def expect(words, status, output, **variables):
     assert (result.returncode, result.stdout) == (status, output), result
 
 
-short_wait = ["--wait=1s" if word.startswith("--wait=") else word for word in command]
-job = ["echo", *container["args"]]
+def command_with(changes):
+    assert changes.keys() <= options.keys()
+    words = {f"{name}={options[name]}": f"{name}={value}" for name, value in changes.items()}
+    return [words.get(word, word) for word in command]
+
+
+# A job that exits with status 0 on SIGTERM must still fail the pod and free the key, whether it is evicted or hangs.
+endless_job = ["sh", "-c", 'trap "exit 0" TERM; echo started; while :; do sleep 0.1; done']
+with subprocess.Popen([program, *command[1:], *endless_job], stdout=subprocess.PIPE) as evicted:
+    assert evicted.stdout.readline() == b"started\n"
+    evicted.terminate()
+    assert evicted.wait() == 143
+short_hold = command_with({"--lease": "2s", "--at-least": "1s", "--max-hold": "2s"})
+hung = subprocess.run([program, *short_hold[1:], *endless_job], timeout=120)
+assert hung.returncode == 75, hung
+
+short_wait = command_with({"--wait": "1s"})
+job = ["echo", container["args"][-1]]
 expect(command + ["sh", "-c", "exit 3"], 3, "")  # a failure leaves the key free for the retry
 expect(command + job, 0, "make-reports\n")
 expect(short_wait + job, 0, "")  # a duplicate pod skips the job
