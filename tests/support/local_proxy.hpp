@@ -36,11 +36,7 @@ class LocalProxy {
   explicit LocalProxy(ProxyKind kind, const std::string& twemproxy_setting = {}) {
     kind == ProxyKind::twemproxy ? start_twemproxy(twemproxy_setting) : start_builtin();
   }
-  ~LocalProxy() {
-    if (twemproxy_ <= 0) return;
-    kill(twemproxy_, SIGKILL);
-    waitpid(twemproxy_, nullptr, 0);
-  }
+  ~LocalProxy() { stop(); }
   LocalProxy(const LocalProxy&) = delete;
   LocalProxy& operator=(const LocalProxy&) = delete;
 
@@ -49,14 +45,24 @@ class LocalProxy {
     return nodes[0].address() + ',' + nodes[1].address() + ',' + nodes[2].address();
   }
 
+  /// Kills the proxy and leaves the nodes running.
+  void stop() {
+    if (builtin_) builtin_->stop();
+    if (twemproxy_ <= 0) return;
+    kill(twemproxy_, SIGKILL);
+    waitpid(twemproxy_, nullptr, 0);
+    twemproxy_ = -1;
+  }
+  /// Starts a stopped proxy at the same address.
+  void start() { builtin_ ? builtin_->start() : run_twemproxy(); }
+
   std::array<LocalServer, 3> nodes{LocalServer(), LocalServer(), LocalServer()};
 
  private:
   void start_twemproxy(const std::string& setting) {
     need_program("nutcracker");
     port_ = reserve_port();
-    const std::string path = directory_.path() + "/proxy.yml";
-    std::ofstream file(path);
+    std::ofstream file(twemproxy_path());
     // The default hash would put keys that differ only in their last bytes on the same node. The
     // node names make the placement independent of the ports.
     file << "pool:\n  listen: " << address() << "\n  hash: md5\n  " << setting << "\n  servers:\n";
@@ -64,7 +70,13 @@ class LocalProxy {
     for (const LocalServer& node : nodes)
       file << "    - " << node.address() << ":1 node" << ++number << '\n';
     file.close();
+    run_twemproxy();
+  }
 
+  [[nodiscard]] std::string twemproxy_path() const { return directory_.path() + "/proxy.yml"; }
+
+  void run_twemproxy() {
+    const std::string path = twemproxy_path();
     const std::string statistics_port = std::to_string(reserve_port());
     twemproxy_ = in_child([&] {
       execlp("nutcracker", "nutcracker", "-c", path.c_str(), "-a", "127.0.0.1", "-s",
