@@ -249,6 +249,77 @@ TEST_F(BestEffortProxy, AShortLeaseDoesNotWaitForAProbe) {
   EXPECT_TRUE(good.owns_lock());
 }
 
+TEST_F(BestEffortProxy, AnExitRemovesHealthyEntriesWithoutAProbe) {
+  sim::Process([&] {
+    const auto proxied = proxy_client();
+    mcl::LockSet set(proxied, {"a", "bad", "good"});
+    set.lock();
+    time_to_fail = 0s;
+    EXPECT_FALSE(runs_locked(proxied, "bad2"));
+    sim::sleep(5ms);  // The probe is now between two rounds.
+    EXPECT_EQ(set.release(), Release::unavailable);
+  }).join();
+  EXPECT_EQ(record("a") + record("good"), "");
+}
+
+TEST_F(BestEffortProxy, AnOldFailureRejectsNoFailClosedCall) {
+  const auto proxied = proxy_client();
+  time_to_fail = 400ms;
+  for (const char* key : {"bad1", "bad2"}) EXPECT_FALSE(runs_locked(proxied, key));
+  sim::sleep(5s);
+  EXPECT_FALSE(runs_locked(proxied, "bad3"));
+  sim::sleep(2s);
+  failing_prefix = "memcachedlock:bad3";
+  EXPECT_TRUE(mcl::Lock(proxied, "bad2").try_lock());
+}
+
+TEST_F(BestEffortProxy, AHealthyKeyStaysHealthyInAFailedBatch) {
+  const auto proxied = proxy_client();
+  mcl::LockSet set(proxied, {"a", "bad", "good"});
+  set.lock();
+  time_to_fail = 400ms;
+  EXPECT_FALSE(runs_locked(proxied, "bad2"));
+  EXPECT_TRUE(mcl::inspect(proxied, "good"));
+  EXPECT_EQ(set.release(), Release::unavailable);
+  EXPECT_TRUE(runs_locked(proxied, "good"));
+  EXPECT_EQ(events->count(mcl::EventKind::proceeded_unlocked), 1);
+}
+
+TEST_F(BestEffortProxy, RenewalsDoNotRepeatAFailedBatch) {
+  mcl::LockSet set(proxy_client(), {"a", "bad", "good"}, {.timeout = 1'400ms, .renew = true});
+  set.lock();
+  time_to_fail = 100ms;
+  sim::sleep(1s);
+  EXPECT_EQ(failures, 1);
+}
+
+TEST_F(BestEffortProxy, BackgroundWorkReportsOnlyTheKeysThatHaveFailed) {
+  const auto proxied = proxy_client();
+  EXPECT_TRUE(runs_locked(proxied, "warm"));
+  mcl::Lock good(proxied, "good", {.renew = true});
+  good.lock();
+  mcl::with_zlock<Conflict>(proxied, "bad", [&] { time_to_fail = 0s; })();
+  sim::sleep(15s);
+  EXPECT_EQ(events->count(mcl::EventKind::unavailable), 1);
+}
+
+TEST_F(BestEffortProxy, AProbeHasABoundedSizeAndEndsAfterTheRecovery) {
+  sim::Process([&] {
+    const int threads_left = sim::this_host().threads_left;
+    const auto proxied = proxy_client();
+    time_to_fail = 400ms;
+    EXPECT_FALSE(runs_locked(proxied, "bad"));
+    sim::await([&] { return failed_probes == 1; });
+    for (int index = 0; index < 1'100; ++index)
+      EXPECT_FALSE(runs_locked(proxied, fmt::format("bad{}", index)));
+    sim::sleep(1s);
+    EXPECT_NEAR(failed_probes, 1'024, 5);
+    recover();
+    sim::sleep(30s);
+    EXPECT_EQ(sim::this_host().threads_left, threads_left);
+  }).join();
+}
+
 TEST_F(BestEffortProxy, TheRemovalsForADeadNodeHaveABoundedRate) {
   const auto proxied = proxy_client();
   time_to_fail = 0s;

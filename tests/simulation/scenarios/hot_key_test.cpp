@@ -160,7 +160,7 @@ TEST_P(HotKey, PassesBetweenThreadsWithoutARequestUnlessCodeCanSeeTheToken) {
   EXPECT_GT(count_free_handoffs(zlocked({.max_pending = 8})), 0);
 }
 
-TEST_P(HotKey, ANestedLockExtendsOnlyALeaseThatStartedUnconfirmed) {
+TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyAfterAWaitOrWithMaxPending) {
   const Client client = new_client();
   const auto nested_call_sends_request = [&] {
     const long reads = server.counted({"cmd_get"});
@@ -176,6 +176,8 @@ TEST_P(HotKey, ANestedLockExtendsOnlyALeaseThatStartedUnconfirmed) {
                                               },
                                               {.timeout = 1s});
   EXPECT_FALSE(call());
+  EXPECT_TRUE(mcl::with_zlock<Conflict>(client, "key", nested_call_sends_request,
+                                        {.timeout = 1s, .max_pending = 8})());
 
   const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
   sim::sleep(50ms);

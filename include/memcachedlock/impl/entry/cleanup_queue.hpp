@@ -35,9 +35,8 @@ enum class WasStored {
 /// batched. A holder passes its lease's expiry as `held_until`, because the lease may have been
 /// lengthened beyond the `timeout` of `lock`.
 ///
-/// At most 10,000 removals can be pending, or 1,000 for entries that a failed node behind a proxy
-/// may have stored. An entry is left to expire if that limit is reached or no thread can be
-/// started.
+/// At most 10,000 removals can be pending. An entry is left to expire if that limit is reached or
+/// no thread can be started.
 void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
                       WasStored was_stored = WasStored::maybe,
                       Clock::time_point held_until = {}) noexcept;
@@ -48,6 +47,8 @@ void reserve_cleanup_memory();
 /// Whether schedule_removal() would succeed, which needs room for one more pending removal and a
 /// running background thread. Starts that thread if necessary.
 bool can_schedule_removal(Server& server) noexcept;
+/// Whether so many removals are pending that those of doubtful use should be left out.
+bool has_removal_backlog() noexcept;
 /// Whether unlock() may release `count` locks without waiting for the responses, and let a
 /// background thread verify the releases later. Returns false in these cases:
 /// - This is the client's first release at `server` in this process. The client or the process may

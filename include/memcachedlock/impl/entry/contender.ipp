@@ -288,7 +288,9 @@ void Contender::clean_up_after_error(const std::exception& error) {
   const bool keeps_queue_position = entry_.is_in_record && spec().retries(error);
   if (keeps_queue_position) return entry_.adopt_queue_entry(entry_.writer.take_acquisition_id());
 
-  if (entry_.is_in_record || entry_.writer.may_have_stored_entry())
+  // Every call for a key on a dead node ends here, and must not crowd out the other removals.
+  const bool skips_removal = is_instance_of<NodeUnavailable>(error) && has_removal_backlog();
+  if (entry_.is_in_record || (entry_.writer.may_have_stored_entry() && !skips_removal))
     schedule_removal(routed_lock(), entry_.writer.acquisition_id());
   entry_.forget();
 }

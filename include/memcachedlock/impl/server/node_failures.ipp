@@ -26,8 +26,8 @@ constexpr milliseconds node_failure_lifetime{1'000};
 
 }  // namespace
 
-/// Tests items for as long as a node is failing. The commands are pipelined, so that a hung node
-/// costs one timeout for all of them. This needs a raw socket, because libmemcached closes its
+/// Tests items for as long as a node is failing. The commands are pipelined, so that they share the
+/// timeouts of a hung node. This needs a raw socket, because libmemcached closes its
 /// connection at the first error.
 class NodeFailures::Probe final : public Scheduler::Task {
  public:
@@ -63,14 +63,15 @@ class NodeFailures::Probe final : public Scheduler::Task {
     for (const std::string& item : items)
       commands += fmt::format("cas {} 0 1 0 {}\r\n\r\n", item, unused_cas_id);
     if (!socket_) socket_.emplace(owner.proxy_, owner.tls_, owner.connect_timeout_);
-    const auto deadline = Clock::now() + owner.operation_timeout_;
-    socket_->send(commands, deadline);
+    socket_->send(commands, Clock::now() + owner.operation_timeout_);
 
     std::string responses;
     for (const std::string& item : items) {
       const auto began = Clock::now();
       while (responses.find('\n') == std::string::npos) {
-        if (!socket_->receive(responses, deadline)) return socket_.reset();
+        if (Scheduler::is_this_thread_stopping() ||
+            !socket_->receive(responses, began + owner.operation_timeout_))
+          return socket_.reset();
       }
       if (responses.starts_with("SERVER_ERROR")) {
         owner.note_failure(Clock::now() - began);
