@@ -136,11 +136,7 @@ class Contender {
   ExpiredEntries expired_entries_;  // the expired entries ahead of ours
   Cohort cohort_;                   // counts handoffs between threads of this process
 
-  // Whether the previous response showed that our entry is no longer bounded (Entry::is_bounded()),
-  // so that waiters wait for its END instead of timing our lease themselves. After an
-  // unacknowledged write, write_if_lease_not_valid() requires two consecutive responses that show
-  // this.
-  bool was_unbounded_in_last_read_ = false;
+  bool was_unbounded_in_last_read_ = false;  // see LeaseInputs::was_unbounded
   LastReadResult last_read_result_ = LastReadResult::none;
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
   // append failed because the item is full.

@@ -30,6 +30,7 @@
 #include "cleanup_queue.hpp"
 #include "entry_writer.hpp"
 #include "grant_decision.hpp"
+#include "lease_check.hpp"
 #include "memcachedlock/error.hpp"
 #include "mode_check.hpp"
 #include "named_owner.hpp"
@@ -304,51 +305,19 @@ void Contender::note_entry_is_holder(const Entry& our_entry) {
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
-/// Checks that the record that we read back protects our entry for the whole lease (PROTOCOL.md,
-/// "Rules of leases"). If a check fails, sends a write that fixes the problem and returns its
-/// response. An uncontended acquire needs no such write, unless several processes share its owner
-/// name.
+/// An uncontended acquire needs no further write, unless several processes share its owner name.
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
                                                             const Entry& our_entry,
                                                             const Snapshot& snapshot) {
-  const EntryWriter::LastWrite& last_write = entry_.writer.last_write();
-  const milliseconds lease = entry_.writer.lease();
-  const bool item_outlives_lease =
-      record.item_outlives_entry(our_entry, last_write.did_set_item_ttl);
-  const bool was_last_write_applied =
-      our_entry.count >= last_write.count && (last_write.is_bounded || !our_entry.is_bounded());
-  const bool was_unbounded_in_last_read = was_unbounded_in_last_read_;
-  was_unbounded_in_last_read_ = was_last_write_applied && !last_write.is_bounded;
-
-  // Our last write did not take effect, so write again. Normally we rewrite the record, which also
-  // extends the item's TTL. But if our last rewrite lost a race and the item already outlives our
-  // lease, we append a renewal, which a concurrent write cannot make fail.
-  if (!was_last_write_applied) {
-    const bool lost_cas_race =
-        last_write.did_set_item_ttl && record.expiry != 0 && item_outlives_lease;
-    return lost_cas_race ? entry_.writer.extend(our_entry, lease)
-                         : rewrite_with_lease(record, snapshot);
-  }
-
-  // Renew the entry if we have not yet confirmed that we got the lock, or if its stored expiry
-  // time is earlier than the one that we wrote.
-  if (!our_entry.confirmed || our_entry.end < last_write.end)
-    return entry_.writer.extend(our_entry, lease);
-
-  // Waiters time our lease from when they see our entry's COUNT change, whereas we time it from our
-  // latest write. An earlier, unacknowledged write may have caused that change, in which case the
-  // waiters' timers would expire before ours. To prevent that, extend() marks our entry as not
-  // bounded, so that waiters use its END instead. Repeat it until two consecutive responses show
-  // the entry as not bounded (PROTOCOL.md, "Rules of watched leases").
-  if (entry_.writer.unacked_writes() > 0 && !was_unbounded_in_last_read)
-    return entry_.writer.extend(our_entry, lease);
-
-  // Either the item would expire during our lease, or the lease duration stored in our entry is too
-  // short, so that waiters would remove the entry early. Both can be fixed only by rewriting the
-  // record.
-  if (!item_outlives_lease || !our_entry.allows_lease_of(lease))
-    return rewrite_with_lease(record, snapshot);
-
+  const LeaseCheck check = check_lease(record, our_entry,
+                                       {.last_write = entry_.writer.last_write(),
+                                        .lease = entry_.writer.lease(),
+                                        .has_unacked_write = entry_.writer.unacked_writes() > 0,
+                                        .was_unbounded = was_unbounded_in_last_read_});
+  was_unbounded_in_last_read_ = check.is_unbounded;
+  if (check.write == LeaseCheck::Write::renew)
+    return entry_.writer.extend(our_entry, entry_.writer.lease());
+  if (check.write == LeaseCheck::Write::rewrite) return rewrite_with_lease(record, snapshot);
   if (lock_request().owner.is_named())
     return finish_named_owner_acquire(entry_.writer, home_servers_, record, snapshot);
   return std::nullopt;
