@@ -25,7 +25,7 @@ function(memcachedlock_example name source)
     PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${targets})
 endfunction()
 
-foreach(name IN ITEMS deadline first_lock first_writer guard keys long_work majority member operations
+foreach(name IN ITEMS deadline first_lock guard keys long_work majority member operations
     options readers request restart run_once service transfer two_processes with_lock with_rlock with_zlock
     worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
