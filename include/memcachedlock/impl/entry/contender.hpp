@@ -56,13 +56,13 @@ class Contender {
   AttemptResult accept_handoff(Handoff handoff);
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept {
-    return entry_.writer.lock_request();
+    return entry_.writer().lock_request();
   }
   /// Whether the acquire has an entry in the queue.
-  [[nodiscard]] bool is_queued() const noexcept { return entry_.is_in_record; }
+  [[nodiscard]] bool is_queued() const noexcept { return entry_.is_in_record(); }
   /// Whether we have been notified that we got the lock. The next try_acquire() processes the
   /// notification.
-  [[nodiscard]] bool is_notified() const { return entry_.queue_wait.has_grant(); }
+  [[nodiscard]] bool is_notified() const { return entry_.queue_wait().has_grant(); }
 
  private:
   /// What the last read of the record showed about the holders and the queue.
@@ -85,9 +85,7 @@ class Contender {
   std::optional<CompactionDelay> take_compaction_delay();
   /// Processes a response, and sends further requests until the result of try_acquire() is known.
   AttemptResult process_response(Response response);
-  void clean_up_after_error(const std::exception& error);
 
-  void note_entry_is_holder(const Entry& our_entry);
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& record, const Entry& our_entry,
@@ -115,7 +113,6 @@ class Contender {
   /// it must refresh its entry.
   void fill_in_queue_state(const Record& record, AcquireState& state);
   Response perform_action(Action action, const Record& record, Cas cas);
-  Response leave_queue();
   Contended report_contention(Record record, const AcquireState& state, const Response& response);
   /// Completes the acquire after a notification that we were granted the lock.
   AttemptResult accept_grant_notice(const GrantNotice& grant);

@@ -27,7 +27,6 @@
 #include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "../waiting/wait_warnings.hpp"
-#include "cleanup_queue.hpp"
 #include "entry_writer.hpp"
 #include "grant_decision.hpp"
 #include "lease_check.hpp"
@@ -130,12 +129,12 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
 // A single attempt to acquire the lock
 
 AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
-  if (entry_.writer.acquisition_id().empty()) entry_.writer.new_acquisition_id();
+  entry_.ensure_acquisition_id();
   queue_join_policy_ = queue_join_policy;
 
   // An acquire that has an entry continues, because removing the entry would need a request too.
   Server& server = routed_lock().server();
-  if (!entry_.writer.may_have_stored_entry() &&
+  if (!entry_.writer().may_have_stored_entry() &&
       server.node_failures().skips_acquire(spec().key.item(), spec().is_fail_open()))
     throw server.node_error(spec().key.text());
 
@@ -148,24 +147,25 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
       entry_.dequeue_async();
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
-    entry_.writer.set_checked_cache_generation(admission.cache_generation);
+    entry_.note_admitted(admission.cache_generation);
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.
-    if (!entry_.is_in_record && !entry_.prefetch_result)
-      entry_.writer.set_lease(std::max(entry_.writer.lease(), routed_lock().first_lease()));
+    if (!entry_.is_in_record() && !entry_.has_prefetched_response())
+      entry_.set_lease(std::max(entry_.writer().lease(), routed_lock().first_lease()));
   }
 
   try {
     // Skip the first request if prefetch_locks() has already sent it, or if we were notified that
     // we got the lock.
-    if (entry_.prefetch_result) return process_response(entry_.take_prefetched_response());
-    if (const auto grant = entry_.queue_wait.take_grant()) return accept_grant_notice(*grant);
+    if (entry_.has_prefetched_response())
+      return process_response(entry_.take_prefetched_response());
+    if (const auto grant = entry_.take_grant()) return accept_grant_notice(*grant);
 
     if (const auto pause = take_compaction_delay()) return *pause;
     return process_response(send_first_request());
   } catch (const std::exception& error) {
-    clean_up_after_error(error);
+    entry_.clean_up_after_error(error);
     throw;
   }
 }
@@ -176,16 +176,13 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 /// appending our entry instead.
 Response Contender::send_first_request() {
   // A poll that finds our grant can complete the acquire only if it also reads the server metadata.
-  if (entry_.is_in_record && spec().is_fail_open()) return entry_.writer.read_with_metadata();
-  if (!may_write_new_entry()) return entry_.writer.read();
+  if (entry_.is_in_record() && spec().is_fail_open()) return entry_.writer().read_with_metadata();
+  if (!may_write_new_entry()) return entry_.writer().read();
   const KeyStats& stats = spec().stats;
-  const auto begin_wait = [&] {
-    return entry_.queue_wait.begin(entry_.writer.acquisition_id(), Clock::now());
-  };
 
   const bool expects_to_share_lock = spec().capacity != exclusive &&
                                      stats.had_room_for(routed_lock().item_hash(), spec().capacity);
-  if (expects_to_share_lock) return entry_.writer.enqueue_or_add(begin_wait());
+  if (expects_to_share_lock) return entry_.enqueue_or_add();
 
   // Append without reading first only if the item was recently seen to be a lock record. Otherwise
   // the append could corrupt another application's item (PROTOCOL.md, "Rules of the record").
@@ -194,15 +191,15 @@ Response Contender::send_first_request() {
       stats.is_item_known_as_lock_record(routed_lock().item_hash());
   if (expects_to_wait_in_queue &&
       may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
-    return entry_.writer.enqueue(begin_wait());
+    return entry_.enqueue();
 
   // `add` fails if there is a record, so two clients can't both find the key free.
-  return last_read_result_ == LastReadResult::none ? entry_.writer.add() : entry_.writer.read();
+  return last_read_result_ == LastReadResult::none ? entry_.add() : entry_.writer().read();
 }
 
 bool Contender::may_write_new_entry() const noexcept {
-  return !entry_.is_in_record && (last_read_result_ == LastReadResult::none ||
-                                  last_read_result_ == LastReadResult::contended);
+  return !entry_.is_in_record() && (last_read_result_ == LastReadResult::none ||
+                                    last_read_result_ == LastReadResult::contended);
 }
 
 /// Returns a delay if the lock's log has grown too long, at most once per acquire. Compacting the
@@ -229,35 +226,35 @@ AttemptResult Contender::process_response(Response response) {
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
     if (!response.snapshot.lock) {
-      entry_.new_acquisition_id();
+      entry_.note_absent();
       if (should_assume_out_of_memory(routed_lock(), add_retries++))
         throw_out_of_memory(server, spec().key);
-      response = entry_.writer.add();
+      response = entry_.add();
       continue;
     }
 
     // If our last request removed an entry, the waiters behind that entry may now hold the lock.
     Record record = entry_.parse_response(response);
     if (last_action == Action::remove_expired || last_action == Action::dequeue)
-      server.notifier().notify_holders(record, response.snapshot, entry_.writer.acquisition_id());
+      server.notifier().notify_holders(record, response.snapshot, entry_.id());
     last_action = Action::nothing;
 
     // Fast path: we hold the lock. Measure the lease from when our write was sent, because the
     // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
     // leases").
-    if (record.holds(entry_.writer.acquisition_id())) {
-      const Entry& our_entry = *record.find(entry_.writer.acquisition_id());
-      note_entry_is_holder(our_entry);
+    if (record.holds(entry_.id())) {
+      const Entry& our_entry = *record.find(entry_.id());
+      if (entry_.note_holder(our_entry)) server.notifier().note_grant(GrantKind::polled);
       if (const auto lease = short_lease_after_read(our_entry, response.snapshot)) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
-                                           entry_.queue_wait.last_poll().sent_at, *lease,
+                                           entry_.queue_wait().last_poll().sent_at, *lease,
                                            GrantConfirmation::pending);
       }
       auto next_response = write_if_lease_not_valid(record, our_entry, response.snapshot);
       if (!next_response) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
-                                           entry_.writer.last_write().started,
-                                           entry_.writer.lease(), GrantConfirmation::done);
+                                           entry_.writer().last_write().started,
+                                           entry_.writer().lease(), GrantConfirmation::done);
       }
       response = *std::move(next_response);
       continue;
@@ -281,64 +278,41 @@ AttemptResult Contender::process_response(Response response) {
                     spec().key.text(), server.name());
 }
 
-/// Cleans up after a failed attempt. A waiter that will retry keeps its place in the queue.
-/// Otherwise, any entry that the failed request may have stored is removed in the background,
-/// because an orphaned entry would block all other clients for a whole lease (PROTOCOL.md, "Rules
-/// of releases").
-void Contender::clean_up_after_error(const std::exception& error) {
-  const bool keeps_queue_position = entry_.is_in_record && spec().retries(error);
-  if (keeps_queue_position) return entry_.adopt_queue_entry(entry_.writer.take_acquisition_id());
-
-  // Every call for a key on a dead node ends here, and must not crowd out the other removals.
-  const bool skips_removal = is_instance_of<NodeUnavailable>(error) && has_removal_backlog();
-  if (entry_.is_in_record || (entry_.writer.may_have_stored_entry() && !skips_removal))
-    schedule_removal(routed_lock(), entry_.writer.acquisition_id());
-  entry_.forget();
-}
-
 // When the record shows us as a holder
-
-void Contender::note_entry_is_holder(const Entry& our_entry) {
-  const bool is_unconfirmed_grant = entry_.is_in_record && !our_entry.confirmed;
-  entry_.is_in_record = true;
-  if (is_unconfirmed_grant && entry_.queue_wait.mark_grant_seen())
-    routed_lock().server().notifier().note_grant(GrantKind::polled);
-}
 
 /// An uncontended acquire needs no further write, unless several processes share its owner name.
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
                                                             const Entry& our_entry,
                                                             const Snapshot& snapshot) {
   const LeaseCheck check = check_lease(record, our_entry,
-                                       {.last_write = entry_.writer.last_write(),
-                                        .lease = entry_.writer.lease(),
-                                        .has_unacked_write = entry_.writer.unacked_writes() > 0,
+                                       {.last_write = entry_.writer().last_write(),
+                                        .lease = entry_.writer().lease(),
+                                        .has_unacked_write = entry_.writer().unacked_writes() > 0,
                                         .was_unbounded = was_unbounded_in_last_read_});
   was_unbounded_in_last_read_ = check.is_unbounded;
-  if (check.write == LeaseCheck::Write::renew)
-    return entry_.writer.extend(our_entry, entry_.writer.lease());
+  if (check.write == LeaseCheck::Write::renew) return entry_.renew(our_entry);
   if (check.write == LeaseCheck::Write::rewrite) return rewrite_with_lease(record, snapshot);
   if (lock_request().owner.is_named())
-    return finish_named_owner_acquire(entry_.writer, home_servers_, record, snapshot);
+    return finish_named_owner_acquire(entry_, home_servers_, record, snapshot);
   return std::nullopt;
 }
 
 Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
-  Entry& our_entry = *record.find(entry_.writer.acquisition_id());
+  Entry& our_entry = *record.find(entry_.id());
   ++our_entry.count;
   our_entry.confirmed = true;
-  our_entry.lease = std::max(our_entry.lease, entry_.writer.lease());
-  our_entry.has_bounded_flag = entry_.writer.unacked_writes() == 0;
-  return entry_.writer.replace(std::move(record), snapshot.lock->cas);
+  our_entry.lease = std::max(our_entry.lease, entry_.writer().lease());
+  our_entry.has_bounded_flag = entry_.writer().unacked_writes() == 0;
+  return entry_.rewrite(std::move(record), snapshot.lock->cas);
 }
 
 AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, Record&& record,
                                                      Clock::time_point lease_start,
                                                      milliseconds lease,
                                                      GrantConfirmation confirmation) {
-  assert(snapshot.lock && record.includes(entry_.writer.acquisition_id()));
+  assert(snapshot.lock && record.includes(entry_.id()));
   const bool confirmed = confirmation == GrantConfirmation::done;
-  entry_.queue_wait.end();
+  entry_.end_wait();
 
   // To be fair to other processes, a cohort of our threads may hand the lock off only for a
   // limited time after `cohort_.since`. That period normally begins with the lease. It begins now
@@ -365,7 +339,7 @@ AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, R
   const Placement placement = home_servers_.placement(admission.metadata.get());
   const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(admission);
   Granted granted{.lock = routed_lock(),
-                  .acquisition_id = entry_.writer.take_acquisition_id(),
+                  .acquisition_id = entry_.detach(),
                   .record = std::move(record),
                   .cas = snapshot.lock->cas,
                   .home = HomeServer(routed_lock().server(), admission.metadata),
@@ -376,8 +350,7 @@ AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, R
                   .confirmed = confirmed,
                   .cohort = cohort_,
                   .needs_no_other_server = placement.is_only_this_server(),
-                  .unacked_writes = entry_.writer.unacked_writes()};
-  entry_.forget();
+                  .unacked_writes = entry_.writer().unacked_writes()};
 
   // Release the lock again if the server has just restarted, if the restart guard still blocks
   // acquires, or if the response came so late that the caller would lose the lease immediately.
@@ -397,22 +370,22 @@ AttemptResult Contender::validate_and_complete_grant(const Snapshot& snapshot, R
 
 AcquireState Contender::summarize_record(const Record& record, const Response& response) {
   AcquireState state;
-  state.position = record.queue_position(entry_.writer.acquisition_id());
+  state.position = record.queue_position(entry_.id());
   if (state.position) {
-    state.is_newly_queued = !entry_.queue_wait.has_polled();
+    state.is_newly_queued = !entry_.queue_wait().has_polled();
     note_entry_is_queued(record, response, state);
   } else {
     // Our entry is not in the record, but it may have been granted the lock and removed without our
     // noticing. Switch to a new id, so that a late notification of that grant cannot be mistaken
     // for a grant to our next entry (PROTOCOL.md, "Rules of the queue").
-    entry_.new_acquisition_id();
+    entry_.note_absent();
   }
 
   // Expired entries are about to be removed, so they must not cause a mode conflict or count toward
   // the length of the queue.
   const bool defers_to_earlier_waiters =
       state.position || last_read_result_ == LastReadResult::full;
-  expired_entries_.find(record, entry_.writer.acquisition_id(), defers_to_earlier_waiters);
+  expired_entries_.find(record, entry_.id(), defers_to_earlier_waiters);
   state.has_expired_entries = !expired_entries_.decision().removals.empty();
   if (!state.has_expired_entries && !expired_entries_.decision().deferring_since)
     throw_if_modes_conflict(record);
@@ -430,9 +403,7 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
 
 void Contender::note_entry_is_queued(const Record& record, const Response& response,
                                      const AcquireState& state) {
-  entry_.is_in_record = true;
-  entry_.queue_wait.note_poll(record, *record.find(entry_.writer.acquisition_id()), response,
-                              entry_.writer.last_write());
+  entry_.note_queued(record, response);
 
   // If we are the first waiter, send the holder a datagram to say so. When the holder unlocks, it
   // then skips its usual attempt to delete the item, which would fail, and notifies us promptly.
@@ -444,8 +415,7 @@ void Contender::note_entry_is_queued(const Record& record, const Response& respo
 
 void Contender::throw_if_modes_conflict(const Record& record) {
   if (is_mode_compatible(record, lock_request())) return;
-  if (entry_.is_in_record) remove_queue_entry({routed_lock(), entry_.writer.take_acquisition_id()});
-  entry_.forget();
+  entry_.dequeue_now();
   throw_mode_conflict(record, lock_request());
 }
 
@@ -468,10 +438,10 @@ void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   // `max_refresh_interval`. So refresh our entry after half of that time.
   if (state.position) {
     const milliseconds max_refresh_interval = std::min(
-        entry_.queue_wait.entry_lifetime(), expired_entries_.decision().max_time_without_write);
+        entry_.queue_wait().entry_lifetime(), expired_entries_.decision().max_time_without_write);
     state.must_refresh_wait =
         needs_rewrite(record, routed_lock()) ||
-        Clock::now() >= entry_.writer.last_write().started + max_refresh_interval / 2;
+        Clock::now() >= entry_.writer().last_write().started + max_refresh_interval / 2;
   }
 
   if (state.is_full) {
@@ -486,50 +456,38 @@ void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
 Response Contender::perform_action(Action action, const Record& record, Cas cas) {
   switch (action) {
     case Action::enqueue: {
-      Response response = entry_.writer.enqueue(
-          entry_.queue_wait.begin(entry_.writer.acquisition_id(), Clock::now()));
+      Response response = entry_.enqueue();
       // If the request was resent, the append may never have arrived, so an unchanged CAS id would
       // not prove that the item is full.
       cas_id_before_enqueue_ = response.snapshot.is_write_in_doubt ? 0 : cas.id;
       return response;
     }
     case Action::refresh_wait:
-      if (needs_rewrite(record, routed_lock())) return entry_.writer.replace(record, cas);
-      return entry_.writer.extend(*record.find(entry_.writer.acquisition_id()),
-                                  entry_.queue_wait.extend_entry_lifetime());
+      if (needs_rewrite(record, routed_lock())) return entry_.rewrite(record, cas);
+      return entry_.refresh_wait(*record.find(entry_.id()));
     case Action::remove_expired:
       expired_entries_.warn_if_holder_expired(record);
       if (auto pruned_record = expired_entries_.pruned_record_if_rewriting(record, cas.id))
-        return entry_.writer.replace(*std::move(pruned_record), cas);
-      return entry_.writer.append(expired_entries_.removal_log_ops(record));
+        return entry_.rewrite(*std::move(pruned_record), cas);
+      return entry_.append(expired_entries_.removal_log_ops(record));
     case Action::replace_empty_record:
-      return entry_.writer.replace(record_of(lock_request(), entry_.writer.acquisition_id()), cas);
+      return entry_.rewrite(record_of(lock_request(), entry_.id()), cas);
     case Action::dequeue:
-      return leave_queue();
+      return entry_.dequeue();
     case Action::nothing:
       break;
   }
-  return entry_.writer.read();
-}
-
-Response Contender::leave_queue() {
-  std::string log_op;
-  append_leave_op(log_op, entry_.writer.acquisition_id());
-  entry_.is_in_record =
-      false;  // so that clean_up_after_error() does not keep the entry after an error
-  Response response = entry_.writer.append(std::move(log_op));
-  entry_.new_acquisition_id();
-  return response;
+  return entry_.writer().read();
 }
 
 Contended Contender::report_contention(Record record, const AcquireState& state,
                                        const Response& response) {
   if (may_queue()) warn_of_slow_holder(routed_lock(), record.entries.front());
 
-  const bool is_notifiable = state.position && entry_.queue_wait.is_notifiable();
+  const bool is_notifiable = state.position && entry_.queue_wait().is_notifiable();
   Contended result{contention_of(record, state, Clock::now() - response.sent_at, is_notifiable)};
   result.contention.latest_poll_time = expired_entries_.decision().latest_poll_time;
-  entry_.last_contended_record.emplace(std::move(record), response.snapshot.lock->cas);
+  entry_.note_contended(std::move(record), response.snapshot.lock->cas);
   return result;
 }
 
@@ -537,17 +495,16 @@ Contended Contender::report_contention(Record record, const AcquireState& state,
 
 AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
   auto record = Record::parse(grant.record);
-  const Entry* const our_entry = record ? record->find(entry_.writer.acquisition_id()) : nullptr;
-  if (our_entry == nullptr) return process_response(entry_.writer.read());
+  const Entry* const our_entry = record ? record->find(entry_.id()) : nullptr;
+  if (our_entry == nullptr) return process_response(entry_.writer().read());
 
-  entry_.is_in_record = true;
-  (void)entry_.queue_wait.mark_grant_seen();
+  entry_.note_holder(*our_entry);
   spec().stats.learn(record->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = short_lease(
-      *our_entry, entry_.queue_wait.is_same_metadata(grant.metadata_id, grant.metadata_cas));
-  if (!lease) return process_response(entry_.writer.extend(*our_entry, entry_.writer.lease()));
+      *our_entry, entry_.queue_wait().is_same_metadata(grant.metadata_id, grant.metadata_cas));
+  if (!lease) return process_response(entry_.renew(*our_entry));
 
   // The notification contains only our entry. If the record has other entries, add a placeholder
   // for them, so that the release does not treat us as the only entry and delete the item. The
@@ -557,8 +514,8 @@ AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
     record->entries.push_back(entry_of(lock_request(), "others"));
     record->entries.back().capacity = exclusive;
   }
-  return validate_and_complete_grant(entry_.queue_wait.snapshot_from(grant), *std::move(record),
-                                     entry_.queue_wait.last_poll().sent_at, *lease,
+  return validate_and_complete_grant(entry_.queue_wait().snapshot_from(grant), *std::move(record),
+                                     entry_.queue_wait().last_poll().sent_at, *lease,
                                      GrantConfirmation::pending);
 }
 
@@ -568,12 +525,12 @@ std::optional<milliseconds> Contender::short_lease_after_read(const Entry& our_e
   const ServerMetadata* const metadata = metadata_in(snapshot);
   return short_lease(
       our_entry, metadata != nullptr &&
-                     entry_.queue_wait.is_same_metadata(metadata->id, snapshot.metadata->cas.id));
+                     entry_.queue_wait().is_same_metadata(metadata->id, snapshot.metadata->cas.id));
 }
 
 std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
                                                    bool has_same_metadata) const {
-  const auto& metadata = entry_.queue_wait.metadata();
+  const auto& metadata = entry_.queue_wait().metadata();
   const auto lease = decide_short_lease(
       {.is_fail_open = spec().is_fail_open(),
        .is_renewed = spec().options.renew,
@@ -583,10 +540,10 @@ std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
        .is_server_list_changing =
            home_servers_.first() || (metadata && home_servers_.needs_other_server(*metadata)),
        .has_same_metadata = has_same_metadata,
-       .has_unacked_write = entry_.writer.unacked_writes() > 0,
-       .requested_lease = entry_.writer.lease(),
+       .has_unacked_write = entry_.writer().unacked_writes() > 0,
+       .requested_lease = entry_.writer().lease(),
        .recorded_lease = our_entry.lease,
-       .last_poll = entry_.queue_wait.last_poll(),
+       .last_poll = entry_.queue_wait().last_poll(),
        .now = Clock::now()});
   // The later confirmation needs a background thread and its connection.
   return lease && can_renew(routed_lock()) ? lease : std::nullopt;
@@ -606,20 +563,14 @@ AttemptResult Contender::accept_handoff(Handoff handoff) {
 
   // Nothing may throw before the EntryWriter knows the entry's acquisition id, because the error
   // handling needs that id to remove the entry from memcached.
-  entry_.writer.take_over(std::move(handoff.acquisition_id),
-                          {.started = handoff.started,
-                           .end = handoff.end,
-                           .did_set_item_ttl = handoff.did_set_item_ttl});
-  entry_.writer.set_lease(handoff.lease);
-  entry_.writer.set_checked_cache_generation(CacheGeneration::of(handoff.snapshot));
-  entry_.is_in_record = true;
+  entry_.adopt_handoff(handoff);
   cohort_ = handoff.cohort;
 
   try {
     return process_response(
         {std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
   } catch (const std::exception& error) {
-    clean_up_after_error(error);
+    entry_.clean_up_after_error(error);
     throw;
   }
 }

@@ -82,8 +82,8 @@ class EntryWriter {
   }
 
   /// Reads the record without writing, which is the cheapest request.
-  Response read();
-  Response read_with_metadata();
+  [[nodiscard]] Response read() const;
+  [[nodiscard]] Response read_with_metadata() const;
   /// Creates a record with us as its only holder, unless a record already exists.
   Response add();
   /// These two functions build the request of add() and record when it was sent, for callers that
@@ -109,7 +109,7 @@ class EntryWriter {
  private:
   /// Builds the request that appends our entry as a waiter that expires after `entry_lifetime`.
   [[nodiscard]] Server::Write make_enqueue_request(std::chrono::milliseconds entry_lifetime) const;
-  Response send(const Server::Write& write);
+  [[nodiscard]] Response send(const Server::Write& write) const;
   /// Sends a write that may increment the entry's `count`. If the write gets no response or has to
   /// be resent, it may still arrive later, so it is counted in unacked_writes().
   Response send_and_count_if_unacked(const Server::Write& write);

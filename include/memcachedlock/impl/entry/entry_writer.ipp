@@ -61,15 +61,15 @@ void EntryWriter::take_over(std::string acquisition_id, const LastWrite& last_wr
   last_write_ = last_write;
 }
 
-Response EntryWriter::read() {
+Response EntryWriter::read() const {
   Response response{{}, Clock::now()};
   response.snapshot = lock_.server().read_lock(lock_->key);
   return response;
 }
 
-Response EntryWriter::read_with_metadata() { return send({.key = &lock_->key}); }
+Response EntryWriter::read_with_metadata() const { return send({.key = &lock_->key}); }
 
-Response EntryWriter::send(const Server::Write& write) {
+Response EntryWriter::send(const Server::Write& write) const {
   const auto sent_at = Clock::now();
   // If a lock has many holders, write_record() combines the requests of several threads into one.
   // The key's statistics reflect a sudden burst of shared holders only after a delay, so also

@@ -11,10 +11,10 @@ namespace {
 
 /// Proposes a fencing token for a named owner. All processes that share the owner use the first
 /// token that any of them writes (PROTOCOL.md, "Rules of fencing tokens").
-std::optional<Response> propose_fencing_token(EntryWriter& writer, const HomeServers& home_servers,
+std::optional<Response> propose_fencing_token(PendingEntry& entry, const HomeServers& home_servers,
                                               const Snapshot& snapshot) {
-  if (!snapshot.was_metadata_requested) return writer.read_with_metadata();
-  const RoutedLock& lock = writer.lock_request().lock;
+  if (!snapshot.was_metadata_requested) return entry.writer().read_with_metadata();
+  const RoutedLock& lock = entry.lock();
   const Admission admission = lock.admit(snapshot, RestartGuard::off);
   if (admission.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
@@ -29,21 +29,21 @@ std::optional<Response> propose_fencing_token(EntryWriter& writer, const HomeSer
     return std::nullopt;
 
   std::string log_op;
-  append_fence_op(log_op, writer.acquisition_id(),
+  append_fence_op(log_op, entry.id(),
                   home_servers.inherited_token_or(
                       {home_servers.fencing_epoch(admission), snapshot.lock->cas.id}));
-  return writer.append(std::move(log_op));
+  return entry.append(std::move(log_op));
 }
 
 }  // namespace
 
-std::optional<Response> finish_named_owner_acquire(EntryWriter& writer,
+std::optional<Response> finish_named_owner_acquire(PendingEntry& entry,
                                                    const HomeServers& home_servers,
                                                    const Record& record, const Snapshot& snapshot) {
-  const Entry& our_entry = *record.find(writer.acquisition_id());
+  const Entry& our_entry = *record.find(entry.id());
   // A fencing token needs the epoch of a cache generation.
   if (!our_entry.fence && CacheGeneration::of(snapshot).is_known())
-    return propose_fencing_token(writer, home_servers, snapshot);
+    return propose_fencing_token(entry, home_servers, snapshot);
 
   // A reservation keeps the lock for an owner that is not using it. The owner holds the lock again
   // now, so remove its reservations.
@@ -55,7 +55,7 @@ std::optional<Response> finish_named_owner_acquire(EntryWriter& writer,
       append_removal_op(log_ops, holder.acquisition_id, holder.count);
   }
   if (log_ops.empty()) return std::nullopt;
-  return writer.append(std::move(log_ops));
+  return entry.append(std::move(log_ops));
 }
 
 }  // namespace memcachedlock::detail

@@ -1,5 +1,6 @@
 #include "pending_entry.hpp"
 
+#include <cassert>
 #include <limits>
 
 #include "../server/metadata_store.hpp"
@@ -35,58 +36,95 @@ void update_key_stats(const Record& record, const RoutedLock& lock,
 }  // namespace
 
 PendingEntry::~PendingEntry() {
-  if (prefetch_result) dequeue_async();
-  if (is_in_record) remove_queue_entry({lock(), writer.take_acquisition_id()});
+  if (prefetched_) dequeue_async();
+  if (is_in_record_) remove_queue_entry({lock(), writer_.take_acquisition_id()});
 }
 
 void PendingEntry::forget() noexcept {
-  prefetch_result.reset();
-  last_contended_record.reset();
-  queue_wait.end();
-  writer.retire_acquisition_id();
-  is_in_record = false;
+  prefetched_.reset();
+  contended_record_.reset();
+  queue_wait_.end();
+  writer_.retire_acquisition_id();
+  is_in_record_ = false;
 }
 
 void PendingEntry::dequeue_async() noexcept {
-  const bool has_prefetch_succeeded = prefetch_result && !prefetch_result->error;
-  bool may_entry_be_stored = is_in_record || writer.may_have_stored_entry();
+  const bool has_prefetch_succeeded = prefetched_ && !prefetched_->error;
+  bool may_entry_be_stored = is_in_record_ || writer_.may_have_stored_entry();
 
   // If the prefetched record differs from the one that we sent, our `add` has probably failed.
   // Schedule a removal only if the record does contain our entry.
-  if (has_prefetch_succeeded && !prefetch_result->response.snapshot.matches_sent_value) {
+  if (has_prefetch_succeeded && !prefetched_->response.snapshot.matches_sent_value) {
     try {
-      const auto record = parse_record(prefetch_result->response.snapshot.lock);
-      may_entry_be_stored = record && record->includes(writer.acquisition_id());
+      const auto record = parse_record(prefetched_->response.snapshot.lock);
+      may_entry_be_stored = record && record->includes(id());
     } catch (const std::exception&) {  // out of memory; removing an absent entry is harmless
     }
   }
 
   if (may_entry_be_stored) {
-    schedule_removal(lock(), writer.acquisition_id(),
-                     is_in_record || has_prefetch_succeeded ? WasStored::yes : WasStored::maybe);
+    schedule_removal(lock(), id(),
+                     is_in_record_ || has_prefetch_succeeded ? WasStored::yes : WasStored::maybe);
   }
   forget();
 }
 
-void PendingEntry::new_acquisition_id() {
-  writer.new_acquisition_id();
-  queue_wait.end();
-  is_in_record = false;
+void PendingEntry::dequeue_now() noexcept {
+  if (is_in_record_) remove_queue_entry({lock(), writer_.take_acquisition_id()});
+  forget();
+}
+
+Response PendingEntry::dequeue() {
+  assert(is_in_record_);
+  std::string log_op;
+  append_leave_op(log_op, id());
+  is_in_record_ = false;  // so that clean_up_after_error() does not keep the entry after an error
+  Response response = writer_.append(std::move(log_op));
+  note_absent();
+  return response;
+}
+
+Response PendingEntry::renew(const Entry& our_entry) {
+  assert(is_in_record_);
+  return writer_.extend(our_entry, writer_.lease());
+}
+
+Response PendingEntry::refresh_wait(const Entry& our_entry) {
+  assert(is_in_record_);
+  return writer_.extend(our_entry, queue_wait_.extend_entry_lifetime());
+}
+
+void PendingEntry::note_queued(const Record& record, const Response& response) {
+  assert(record.includes(id()));
+  is_in_record_ = true;
+  queue_wait_.note_poll(record, *record.find(id()), response, writer_.last_write());
+}
+
+bool PendingEntry::note_holder(const Entry& our_entry) noexcept {
+  assert(our_entry.acquisition_id == id());
+  const bool was_waiting = std::exchange(is_in_record_, true) && !our_entry.confirmed;
+  return was_waiting && queue_wait_.mark_grant_seen();
+}
+
+void PendingEntry::note_absent() {
+  writer_.new_acquisition_id();
+  queue_wait_.end();
+  is_in_record_ = false;
 }
 
 void PendingEntry::withdraw(Response& response) {
-  is_in_record = false;  // so that clean_up_after_error() does not keep the entry after an error
+  is_in_record_ = false;  // so that clean_up_after_error() does not keep the entry after an error
   if (const std::optional<Item>& item = response.snapshot.lock) {
-    if (Record record = parse_response(response); record.includes(writer.acquisition_id()))
-      remove_entry(lock().server(), lock()->key, writer.acquisition_id(), record, item->cas);
+    if (Record record = parse_response(response); record.includes(id()))
+      remove_entry(lock().server(), lock()->key, id(), record, item->cas);
   }
-  new_acquisition_id();
+  note_absent();
 }
 
 void PendingEntry::shorten_unconfirmed_grants() noexcept {
-  if (!last_contended_record) return;
+  if (!contended_record_) return;
   try {
-    auto [record, cas] = *std::exchange(last_contended_record, std::nullopt);
+    auto [record, cas] = *std::exchange(contended_record_, std::nullopt);
     shorten_unconfirmed_holders(lock().server(), lock()->key, std::move(record), cas);
   } catch (const std::exception&) {
     // The server is failing, so leave the queue in the background instead of blocking on another
@@ -98,26 +136,61 @@ void PendingEntry::shorten_unconfirmed_grants() noexcept {
 std::optional<QueueEntry> PendingEntry::detach_queue_entry() noexcept {
   // Do not pass on an entry with unacknowledged writes. The next thread would not know that they
   // may still arrive and change the entry's COUNT.
-  if (!is_in_record || writer.unacked_writes() > 0) return std::nullopt;
-  QueueEntry queue_entry{lock(), writer.take_acquisition_id()};
+  if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
+  return QueueEntry{lock(), detach()};
+}
+
+std::string PendingEntry::detach() noexcept {
+  assert(is_in_record_);
+  std::string acquisition_id = writer_.take_acquisition_id();
   forget();
-  return queue_entry;
+  return acquisition_id;
+}
+
+/// A waiter that will retry keeps its place in the queue. Otherwise, any entry that the failed
+/// request may have stored is removed in the background, because an orphaned entry would block all
+/// other clients for a whole lease (PROTOCOL.md, "Rules of releases").
+void PendingEntry::clean_up_after_error(const std::exception& error) {
+  if (is_in_record_ && lock()->retries(error)) return adopt_queue_entry(detach());
+
+  // Every call for a key on a dead node ends here, and must not crowd out the other removals.
+  const bool skips_removal = is_instance_of<NodeUnavailable>(error) && has_removal_backlog();
+  if (is_in_record_ || (writer_.may_have_stored_entry() && !skips_removal))
+    schedule_removal(lock(), id());
+  forget();
+}
+
+EntryWriter& PendingEntry::new_entry_writer() noexcept {
+  // A second entry would leave the first one without an owner.
+  assert(!is_in_record_);
+  return writer_;
+}
+
+void PendingEntry::adopt_handoff(Handoff& handoff) noexcept {
+  new_entry_writer().take_over(std::move(handoff.acquisition_id),
+                               {.started = handoff.started,
+                                .end = handoff.end,
+                                .did_set_item_ttl = handoff.did_set_item_ttl});
+  set_lease(handoff.lease);
+  note_admitted(CacheGeneration::of(handoff.snapshot));
+  is_in_record_ = true;
 }
 
 void PendingEntry::adopt_queue_entry(std::string acquisition_id) {
+  assert(!is_in_record_);
   forget();
   // A lease is measured from the last write to the entry, but we do not know when the entry's
   // previous thread sent that write. So pretend that we wrote an impossibly late expiry time. When
-  // we get the lock, Contender::write_if_lease_not_valid() finds that the stored time is earlier,
+  // we get the lock, check_lease() finds that the stored time is earlier,
   // and renews the entry.
-  writer.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
-  is_in_record = true;
-  (void)queue_wait.begin(writer.acquisition_id());
+  writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
+  is_in_record_ = true;
+  (void)queue_wait_.begin(id());
 }
 
 Record PendingEntry::parse_response(Response& response) {
   const Snapshot& snapshot = response.snapshot;
-  std::optional<Record> record = writer.take_record(response);
+  std::optional<Record> record = writer_.take_record(response);
   if (!record) {
     forget();
     lock()->stats.forget_item_is_lock_record();
@@ -131,12 +204,22 @@ Record PendingEntry::parse_response(Response& response) {
     lock()->stats.learn(record->hold);
     lock()->stats.note_item_is_lock_record(lock().item_hash());
   }
-  update_key_stats(*record, lock(), writer.acquisition_id());
+  update_key_stats(*record, lock(), id());
   return *std::move(record);
 }
 
+void PendingEntry::note_prefetched(Response&& response) {
+  new_entry_writer().note_add_sent(response.sent_at);
+  prefetched_ = Prefetched{std::move(response)};
+}
+
+void PendingEntry::note_prefetch_failed(std::exception_ptr error) noexcept {
+  prefetched_ = Prefetched{.error = std::move(error)};
+}
+
 Response PendingEntry::take_prefetched_response() {
-  PrefetchResult result = *std::exchange(prefetch_result, std::nullopt);
+  assert(prefetched_);
+  Prefetched result = *std::exchange(prefetched_, std::nullopt);
   if (result.error) std::rethrow_exception(result.error);
   return std::move(result.response);
 }

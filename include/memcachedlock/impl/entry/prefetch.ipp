@@ -32,11 +32,8 @@ void send_first_requests(Server& server, std::span<Contender* const> senders,
   if (requests.empty()) return;
   const auto sent_at = Clock::now();
   std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
-  for (std::size_t i = 0; i < senders.size(); ++i) {
-    senders[i]->entry().prefetch_result =
-        PrefetchResult{{std::move(snapshots[i]), sent_at}, nullptr};
-    senders[i]->entry().writer.note_add_sent(sent_at);
-  }
+  for (std::size_t i = 0; i < senders.size(); ++i)
+    senders[i]->entry().note_prefetched({std::move(snapshots[i]), sent_at});
 }
 
 /// After the server was unresponsive, keys may still appear to be held by entries that this process
@@ -46,12 +43,12 @@ void replace_released_entries(Server& server, std::span<Contender* const> conten
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
   for (Contender* contender : contenders) {
-    const Snapshot& snapshot = contender->entry().prefetch_result->response.snapshot;
+    const Snapshot& snapshot = contender->entry().prefetched_snapshot();
     const auto record = snapshot.matches_sent_value ? std::nullopt : parse_record(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
 
-    Server::Write& request = requests.emplace_back(contender->entry().writer.prepare_add());
+    Server::Write& request = requests.emplace_back(contender->entry().prepare_prefetch());
     request.command = Server::Command::cas;
     request.cas = snapshot.lock->cas;
     senders.push_back(contender);
@@ -64,13 +61,12 @@ void prefetch_in_one_request(Server& server, std::span<Contender* const> contend
   std::vector<Server::Write> requests;
   for (Contender* contender : contenders) {
     const Admission admission = contender->restart_check().before_write();
-    if (!admission.is_admitted || contender->entry().is_in_record) continue;
+    if (!admission.is_admitted || contender->entry().is_in_record()) continue;
 
-    contender->entry().writer.set_checked_cache_generation(admission.cache_generation);
-    contender->entry().writer.set_lease(contender->entry().lock().first_lease());
-    if (contender->entry().writer.acquisition_id().empty())
-      contender->entry().writer.new_acquisition_id();
-    requests.push_back(contender->entry().writer.prepare_add());
+    contender->entry().note_admitted(admission.cache_generation);
+    contender->entry().set_lease(contender->entry().lock().first_lease());
+    contender->entry().ensure_acquisition_id();
+    requests.push_back(contender->entry().prepare_prefetch());
     senders.push_back(contender);
   }
   send_first_requests(server, senders, requests);
@@ -81,8 +77,7 @@ void prefetch_in_one_request(Server& server, std::span<Contender* const> contend
   // entry, the remaining entries would stay in place while the first of those calls recreates the
   // server metadata.
   std::erase_if(senders, [](Contender* contender) {
-    return !contender->restart_check().may_have_restarted(
-        contender->entry().prefetch_result->response.snapshot);
+    return !contender->restart_check().may_have_restarted(contender->entry().prefetched_snapshot());
   });
   release_prefetched_locks(server, senders);
 }
@@ -100,8 +95,8 @@ bool prefetch_locks(Server& server, std::span<Contender* const> contenders) noex
     } catch (...) {
       did_all_requests_succeed = false;
       for (Contender* contender : chunk)
-        contender->entry().prefetch_result =
-            PrefetchResult{{}, current_exception_for_key(contender->entry().lock()->key)};
+        contender->entry().note_prefetch_failed(
+            current_exception_for_key(contender->entry().lock()->key));
     }
   });
   return did_all_requests_succeed;
@@ -112,19 +107,19 @@ void release_prefetched_locks(Server& server, std::span<Contender* const> conten
     std::vector<Contender*> sole_holders;
     std::vector<Server::Write> requests;
     for (Contender* contender : contenders) {
-      if (!contender->entry().prefetch_result ||
-          !contender->entry().prefetch_result->response.snapshot.matches_sent_value)
+      if (!contender->entry().has_prefetched_response() ||
+          !contender->entry().prefetched_snapshot().matches_sent_value)
         continue;
       sole_holders.push_back(contender);
       requests.push_back({.key = &contender->entry().lock()->key,
                           .command = Server::Command::remove,
-                          .cas = contender->entry().prefetch_result->response.snapshot.lock->cas});
+                          .cas = contender->entry().prefetched_snapshot().lock->cas});
     }
     std::vector<Snapshot> snapshots;
     if (!requests.empty()) snapshots = server.write_and_read_all(requests);
     for (std::size_t i = 0; i < sole_holders.size(); ++i) {
       const auto record = parse_record(snapshots[i].lock);
-      if (record && record->includes(sole_holders[i]->entry().writer.acquisition_id())) continue;
+      if (record && record->includes(sole_holders[i]->entry().id())) continue;
       sole_holders[i]->entry().forget();
       LocalQueue::wake(*sole_holders[i]->entry().lock());
     }

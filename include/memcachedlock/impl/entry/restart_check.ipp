@@ -15,15 +15,15 @@ namespace memcachedlock::detail {
 std::optional<BlockedByGuard> RestartCheck::after_response(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     // If the record disappeared while we were queued, read the metadata to check for a flush.
-    const bool has_record_disappeared = entry_.is_in_record && !response.snapshot.lock;
+    const bool has_record_disappeared = entry_.is_in_record() && !response.snapshot.lock;
     if (has_record_disappeared && !response.snapshot.was_metadata_requested)
-      response = entry_.writer.read_with_metadata();
+      response = entry_.writer().read_with_metadata();
 
     // Fast path: the server has not been restarted or flushed since this acquire last checked.
     const Snapshot& snapshot = response.snapshot;
     const bool may_be_new_cache_generation = may_have_restarted(snapshot);
     if (!may_be_new_cache_generation &&
-        snapshot.incarnation == entry_.writer.checked_cache_generation().incarnation)
+        snapshot.incarnation == entry_.writer().checked_cache_generation().incarnation)
       return std::nullopt;
 
     if (may_be_new_cache_generation) entry_.withdraw(response);
@@ -34,16 +34,16 @@ std::optional<BlockedByGuard> RestartCheck::after_response(Response& response) {
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
 
-    entry_.writer.set_checked_cache_generation(admission.cache_generation);
+    entry_.note_admitted(admission.cache_generation);
     if (!may_be_new_cache_generation) return std::nullopt;
-    response = entry_.writer.read_with_metadata();
+    response = entry_.writer().read_with_metadata();
   }
   throw_out_of_memory(entry_.lock().server(), entry_.lock()->key);
 }
 
 bool RestartCheck::may_have_restarted(const Snapshot& snapshot) const {
   return guard_ != RestartGuard::off && snapshot.was_metadata_requested &&
-         !entry_.writer.checked_cache_generation().has_same_metadata_id(snapshot);
+         !entry_.writer().checked_cache_generation().has_same_metadata_id(snapshot);
 }
 
 }  // namespace memcachedlock::detail

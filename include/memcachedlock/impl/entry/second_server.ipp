@@ -15,7 +15,7 @@ bool withdraw_if_same_server(PendingEntry& entry, const HomeServers& home_server
   if (has_metadata_changed) (void)entry.lock().admit(snapshot, RestartGuard::off);
   if (!home_servers.is_same_as_first_server(snapshot.metadata)) return false;
 
-  if (!record.includes(entry.writer.acquisition_id())) entry.forget();
+  if (!record.includes(entry.id())) entry.forget();
   entry.dequeue_async();
   return true;
 }

@@ -17,8 +17,8 @@ using std::chrono::milliseconds;
 /// Returns whether the key must stay locked for the minimum lock time (LockOptions::at_least), but
 /// its entry in memcached would expire before then.
 bool needs_min_lock_time_reservation(SingleLease& lease) {
-  return lease.reservation().is_for_min_lock_time.load() &&
-         lease.state() == KeyLease::State::reserved && lease.valid_until() < lease.at_least_end();
+  return lease.reservation().is_for_min_lock_time() && lease.state() == KeyLease::State::reserved &&
+         lease.valid_until() < lease.at_least_end();
 }
 
 void warn_of_unmet_min_lock_time(SingleLease& lease) noexcept {

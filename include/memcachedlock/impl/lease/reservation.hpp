@@ -33,7 +33,10 @@ class Reservation final : public Scheduler::Task {
 
   /// Whether the key was released but stays locked until the minimum lock time (`at_least`) ends.
   /// Such a reservation cannot be resumed.
-  std::atomic<bool> is_for_min_lock_time{false};
+  [[nodiscard]] bool is_for_min_lock_time() const noexcept { return is_for_min_lock_time_.load(); }
+  /// Call this under `mutex` when a release has changed the lease's state to `reserved`.
+  void begin_min_lock_time() noexcept;
+  void cancel_min_lock_time() noexcept { is_for_min_lock_time_.store(false); }
 
  private:
   std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
@@ -44,6 +47,7 @@ class Reservation final : public Scheduler::Task {
   Mutex& mutex_;
   std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> has_timer_{false};
+  std::atomic<bool> is_for_min_lock_time_{false};
 };
 
 }  // namespace memcachedlock::detail

@@ -61,7 +61,7 @@ bool Reservation::resume(milliseconds length) {
   const EventBuffer buffer;
   {
     const MutexLock lock(mutex_);
-    if (lease_.state() != KeyLease::State::reserved || is_for_min_lock_time.load() ||
+    if (lease_.state() != KeyLease::State::reserved || is_for_min_lock_time() ||
         lease_.is_inherited())
       return false;
     const auto now = Clock::now();
@@ -80,6 +80,11 @@ bool Reservation::resume(milliseconds length) {
   lease_.resume_watchdog();
   lease_.restart_max_hold();
   return true;
+}
+
+void Reservation::begin_min_lock_time() noexcept {
+  assert(lease_.state() != KeyLease::State::held && !is_for_min_lock_time());
+  is_for_min_lock_time_.store(true);
 }
 
 void Reservation::start_timer(Clock::time_point end) noexcept {
@@ -103,7 +108,7 @@ std::optional<Scheduler::Times> Reservation::run(milliseconds /*limit*/) {
   std::function<void()> on_expiry;
   {
     const MutexLock lock(mutex_);
-    const auto end = is_for_min_lock_time.load() ? lease_.at_least_end() : lease_.valid_until();
+    const auto end = is_for_min_lock_time() ? lease_.at_least_end() : lease_.valid_until();
     KeyLease::State reserved = KeyLease::State::reserved;
     if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
     if (!lease_.state_.compare_exchange_strong(reserved, KeyLease::State::ended))
@@ -123,7 +128,7 @@ std::optional<Scheduler::Times> Reservation::run(milliseconds /*limit*/) {
 /// minimum lock time (`at_least`). Uses try_lock(), because the function that called exit() may
 /// hold the mutex.
 void Reservation::on_stop() {
-  if (is_for_min_lock_time.load() || lease_.is_inherited() || !mutex_.try_lock()) return;
+  if (is_for_min_lock_time() || lease_.is_inherited() || !mutex_.try_lock()) return;
   KeyLease::State reserved = KeyLease::State::reserved;
   const bool did_end_reservation =
       lease_.state_.compare_exchange_strong(reserved, KeyLease::State::ended);

@@ -68,7 +68,7 @@ void SingleLease::end_lease_locally(ReleaseCall& call, ReleaseOptions options) {
                                         held, must_reserve ? State::reserved : State::ended);
   call.had_first_lease_expired = renewal_policy().is_provisional() && Clock::now() >= valid_until();
   call.should_stay_reserved = call.was_held && must_reserve;
-  reservation_.is_for_min_lock_time.store(call.should_stay_reserved);
+  if (call.should_stay_reserved) reservation_.begin_min_lock_time();
 
   if (call.was_held) {
     first_entry().note_hold();
@@ -117,7 +117,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   if (call.should_stay_reserved && (call.outcome == Release::released || may_be_reserved)) {
     reservation_.start_timer(at_least_end());
   } else {
-    reservation_.is_for_min_lock_time.store(false);
+    reservation_.cancel_min_lock_time();
     state_.store(State::ended);
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
