@@ -436,6 +436,12 @@ void Connection::abort_request() noexcept {
   // libmemcached cannot abort another thread's request, but it rereads `poll_timeout` before each
   // wait and treats 0 as an immediate timeout. Shutting down the socket would not work, because
   // socket_of() may not find it and the requesting thread may close it at any time.
+  //
+  // This store is a data race, because libmemcached reads the field without an atomic, and we know
+  // of no supported alternative. It works on the supported platforms because the field is an
+  // aligned 32-bit integer, whose loads cannot tear, and because the system calls between two waits
+  // keep the compiler from caching it. A stale value delays the abort by one wait. The atomic_ref
+  // only ensures that our side is a single store.
   std::atomic_ref(handle_->poll_timeout).store(0, std::memory_order_relaxed);
 }
 
