@@ -46,14 +46,15 @@ namespace {
 thread_local long allocations = 0;
 }  // namespace
 
-// Counts allocations, but not those by malloc(), as of libmemcached and libc.
-void* operator new(std::size_t size) {
+// Counts allocations, but not those by malloc(), as of libmemcached and libc. If these
+// functions were inlined, g++ 12 would report a mismatch between `new` and free().
+[[gnu::noinline]] void* operator new(std::size_t size) {
   ++allocations;
   if (void* memory = std::malloc(size)) return memory;  // NOLINT
   throw std::bad_alloc();
 }
-void operator delete(void* memory) noexcept { std::free(memory); }               // NOLINT
-void operator delete(void* memory, std::size_t) noexcept { std::free(memory); }  // NOLINT
+[[gnu::noinline]] void operator delete(void* memory) noexcept { std::free(memory); }  // NOLINT
+[[gnu::noinline]] void operator delete(void* memory, std::size_t) noexcept { std::free(memory); }  // NOLINT
 
 namespace {
 
