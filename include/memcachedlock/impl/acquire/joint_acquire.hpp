@@ -1,6 +1,11 @@
 // Acquires a key at all servers that store it, which are called its home servers. A key normally
 // has one. While the server list is being changed, it may have two (one in the old list and one in
 // the new), and must then be locked at both, one after the other.
+//
+// A client that saw the old list in the same metadata item follows a server list change, whereas
+// one that starts with the old list after the change is rejected. If a server does not respond, the
+// acquire starts over if the lists on the other servers have changed, or show that it is no longer
+// a home server of the key.
 #pragma once
 
 #include <optional>

@@ -1,5 +1,5 @@
-// Determines the progress of a server list change (PROTOCOL.md, "Changing the server list"). The
-// coordinator keeps no state of its own, so an interrupted change resumes from what the server
+// Determines the progress of a server list change (PROTOCOL.md, "Rules of server list changes").
+// The coordinator keeps no state of its own, so an interrupted change resumes from what the server
 // metadata shows:
 //
 //   the servers store          the previous run stopped           next step

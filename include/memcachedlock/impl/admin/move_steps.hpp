@@ -20,7 +20,7 @@ void throw_if_stopped(const std::stop_token& stop);
 
 /// Performs the writes of a server list change. A write succeeds only if the server's metadata is
 /// unchanged since it was read. Otherwise the step returns false, and the caller must read all
-/// servers again. PROTOCOL.md, "Changing the server list", describes the steps.
+/// servers again. PROTOCOL.md, "Rules of server list changes", describes the steps.
 class MoveSteps {
  public:
   /// `cluster_view` and `new_list` must outlive this object.

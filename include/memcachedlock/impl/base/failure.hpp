@@ -54,7 +54,7 @@ class NodeUnavailable final : public Unavailable {
   explicit NodeUnavailable(const Unavailable& error) : Unavailable(error) {}
 };
 inline constexpr const char* node_failed_message =
-    "it has responded with SERVER_ERROR; if it is a proxy, check the nodes behind it, and that it "
+    "it responded with SERVER_ERROR; if it is a proxy, check the nodes behind it, and that it "
     "has a route for the key prefix of the locks";
 
 /// Returns whether `error` is a `Kind` or is derived from it.

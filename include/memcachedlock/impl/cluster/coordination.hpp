@@ -1,6 +1,7 @@
 // What a client coordinates with its servers in addition to the locks themselves: the server list,
-// restarts and fencing epochs. The lock algorithm reaches all of that through this interface, so it
-// is the same in the default mode and in best-effort mode.
+// restarts and fencing epochs. The lock algorithm reaches all of that through this interface, which
+// has one implementation for the default mode and one for best-effort mode. The algorithm also
+// checks the mode directly where it differs in other ways (PROTOCOL.md, "Best-effort mode").
 //
 // The server metadata is an item on each server that stores the server list and the longest lease
 // in use. The restart guard delays acquires after a restart or flush until the erased leases would

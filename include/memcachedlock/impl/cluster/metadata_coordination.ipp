@@ -99,7 +99,7 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
 
     // Detect old metadata that reappears after it was replaced. A restart never brings back an old
     // metadata id, so the address must then lead to two servers, which could both grant the same
-    // key (PROTOCOL.md, "One server list").
+    // key (PROTOCOL.md, "Rules of the server list").
     auto metadata = latest_snapshot.metadata->parsed;
     if (tracker.is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
       throw_metadata_reappeared(membership_tracker_, server, *metadata, key);

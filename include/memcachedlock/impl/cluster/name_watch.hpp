@@ -1,4 +1,8 @@
 // Detects when a host name no longer points to the server that the client is using.
+//
+// The resulting errors affect only the keys of that server, and a fail-open lock treats them as an
+// outage. Renewals at the old address do not count once other clients lock at the new one.
+// Placeholder metadata has a fencing epoch of 1.
 #pragma once
 
 #include "../server/server.hpp"

@@ -8,6 +8,9 @@
 //     gets KEY ^server
 //
 // compare_and_delete() releases such a key. The rest of this file sets up the connection.
+//
+// Debian's libmemcached aborts the process with a failed assertion if a server responds to a `cas`
+// with `END`, which memcached never does.
 #include "connection.hpp"
 
 #include <fmt/format.h>

@@ -1,5 +1,5 @@
 // How an acquire talks to memcached: it writes its entry, reads the record in the same round trip,
-// and acts on what it has read (PROTOCOL.md, "Acquire").
+// and acts on what it has read (PROTOCOL.md, "Rules of the record").
 //
 // An uncontended key takes one round trip. try_acquire() sends an `add`, process_response() finds
 // that our entry is the holder, and validate_and_complete_grant() returns it as Granted.
@@ -12,7 +12,7 @@
 //
 // Each attempt also removes the expired entries ahead of ours. An entry has expired when the
 // server's clock has passed its expiry time, or when our own clock shows that a holder has not
-// renewed its lease in time (PROTOCOL.md, "Expired entries").
+// renewed its lease in time (PROTOCOL.md, "Rules of the queue").
 #include "contender.hpp"
 
 #include <fmt/format.h>

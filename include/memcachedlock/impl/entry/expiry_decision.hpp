@@ -1,8 +1,12 @@
-// Decides which entries of a record have expired (PROTOCOL.md, "Expired entries"). The decision is
-// a pure function, so it reads no clock and sends no request.
+// Decides which entries of a record have expired (PROTOCOL.md, "Rules of the queue"). The decision
+// is a pure function, so it reads no clock and sends no request.
 //
 // A waiter that is granted the lock must confirm the grant by writing to its entry. Until then it
 // is an unconfirmed holder, which expires at the end of the confirmation grace.
+//
+// Each crashed waiter would delay the queue by one confirmation grace, so all waiters that wrote
+// nothing during that time are removed together. A client that has itself seen nothing for a
+// second, for example because the server stalled, removes only the unconfirmed holder.
 #pragma once
 
 #include <chrono>

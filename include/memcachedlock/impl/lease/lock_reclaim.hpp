@@ -1,6 +1,6 @@
 // Reclaims held locks after their server was restarted or flushed. During a short grace period (the
 // restart pause), no new lock is granted, so earlier holders can write their entries to memcached
-// again (PROTOCOL.md, "Lock reclaim").
+// again (PROTOCOL.md, "Rules of restarts").
 #pragma once
 
 #include <chrono>

@@ -1,5 +1,7 @@
-// Keeps released keys locked until LockOptions::at_least has elapsed (PROTOCOL.md, "Minimum lock
-// time").
+// Keeps released keys locked until LockOptions::at_least has elapsed.
+//
+// exit() waits up to a minute for a reservation that is being retried, or only a second if the
+// server refuses connections.
 #pragma once
 
 #include <span>

@@ -1,8 +1,11 @@
-// Manages a held key from its grant to its release (PROTOCOL.md, "Extend and release").
+// Manages a held key from its grant to its release (PROTOCOL.md, "Rules of releases").
 //
 // A release has three steps. end_lease_locally() ends the lease in this process.
 // remove_or_hand_off() then passes the lock to a waiting thread, or has the HeldEntry remove itself
 // from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
+//
+// A batched release reads its records first, because after a `cas` without a reply it could not
+// tell whether a missing key had still been there.
 #include "single_lease.hpp"
 
 #include <algorithm>

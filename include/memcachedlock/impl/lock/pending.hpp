@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 
 /// Call this, within the lock's breaker_scope(), whenever an acquire waits for `contended_lock`. If
 /// the wait is due to a slow server, this may open its circuit breaker, so that fail-open locks
-/// bypass the server (PROTOCOL.md, "Circuit breaker").
+/// bypass the server.
 void bypass_server_if_slow(const RoutedLock& contended_lock);
 
 }  // namespace memcachedlock::detail

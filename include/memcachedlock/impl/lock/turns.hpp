@@ -1,6 +1,11 @@
 // The in-process fallback of a fail-open lock, that is, a lock whose callers continue without it
-// while memcached is unavailable (PROTOCOL.md, "Pending calls"). During such an outage, the calls
-// of this process for one key run one at a time. The call that may run has the key's *turn*.
+// while memcached is unavailable. During such an outage, the calls of this process for one key run
+// one at a time. The call that may run has the key's *turn*.
+//
+// When an outage displaces the first waiter of the local queue, the waiters behind it also leave
+// and wait for their turns, even if memcached has recovered. This excludes lock sets and calls that
+// have a time limit, hold another lock or have already waited for a turn. A new call can still
+// overtake a waiter if memcached recovers between its leaving the queue and its request for a turn.
 #pragma once
 
 #include <cstddef>

@@ -1,4 +1,7 @@
 // The TLS state of one connection. It uses memory buffers, so it never blocks or raises SIGPIPE.
+//
+// If `ca_file` contains both a root and an intermediate certificate authority, the chain is
+// verified up to the root.
 #pragma once
 
 #include <chrono>

@@ -1,5 +1,4 @@
-// Decides whether callers that can proceed without a server stop sending requests to it
-// (PROTOCOL.md, "Circuit breaker").
+// Decides whether callers that can proceed without a server stop sending requests to it.
 //
 // A fail-open caller may run without its lock, a fail-closed caller may not, and a quorum caller
 // needs only a majority of the servers. A probe is a background request that tests whether the

@@ -1,5 +1,5 @@
 // Reads the clock of one server, by which the expiry times of all leases and items on that server
-// are measured (PROTOCOL.md, "Expiry").
+// are measured (PROTOCOL.md, "Rules of leases").
 #pragma once
 
 #include <atomic>

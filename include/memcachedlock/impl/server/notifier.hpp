@@ -1,4 +1,4 @@
-// Sends the UDP notifications for the locks of one server (PROTOCOL.md, "Notifications").
+// Sends the UDP notifications for the locks of one server (PROTOCOL.md, "Datagrams").
 #pragma once
 
 #include <string>

@@ -1,4 +1,8 @@
 // Computes how long the memcached item that stores a lock's record must live.
+//
+// Postponing the expiry requires a `cas`, which fails while many clients join and leave. A shared
+// or contended record therefore outlives its lease by at least ten minutes, and a renewing holder
+// starts trying when half of that time remains.
 #pragma once
 
 #include <chrono>

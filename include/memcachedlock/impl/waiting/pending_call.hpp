@@ -1,11 +1,14 @@
 // Tracks the pending calls of this process, which are those that are waiting for a key or running
-// under it (PROTOCOL.md, "Pending calls").
+// under it.
 //
 // A LocalQueue contains only the calls that are waiting for memcached, whereas this queue contains
 // every call from acquire to release and works without a server. It limits the number of calls per
 // key, so that one hot key cannot occupy all threads. It also lets calls that run without the lock
 // during an outage go one at a time. The call that may run is said to have the turn. Mutual
 // exclusion does not depend on this queue.
+//
+// Keys are identified by a hash, so in very rare cases two keys share a count. If several threads
+// of one owner have waited for a key, an inner hold of one may keep another counted until it ends.
 #pragma once
 
 #include <atomic>
