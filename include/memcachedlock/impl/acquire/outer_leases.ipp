@@ -1,7 +1,6 @@
 #include "outer_leases.hpp"
 
 #include <algorithm>
-#include <vector>
 
 #include "../lease/extension.hpp"
 #include "provisional_leases.hpp"

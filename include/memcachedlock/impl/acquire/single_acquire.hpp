@@ -6,7 +6,6 @@
 #pragma once
 
 #include <optional>
-#include <span>
 
 #include "../waiting/backoff.hpp"
 #include "../waiting/local_queue.hpp"

@@ -6,7 +6,6 @@
 #include <cassert>
 #include <cstddef>
 #include <exception>
-#include <iterator>
 #include <memory>
 #include <span>
 #include <thread>

@@ -7,13 +7,11 @@
 #include <string>
 #include <string_view>
 
-#include "../platform/clock.hpp"
 #include "../server/server.hpp"
 #include "coordination.hpp"
 #include "membership_tracker.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
-#include "memcachedlock/options.hpp"
 #include "memcachedlock/servers.hpp"
 #include "routing.hpp"
 

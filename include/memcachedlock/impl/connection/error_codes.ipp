@@ -7,7 +7,6 @@
 #include "../base/text.hpp"
 #include "../net/descriptor.hpp"
 #include "../net/probe.hpp"
-#include "../net/socket.hpp"
 
 namespace memcachedlock::detail {
 

@@ -6,7 +6,6 @@
 #include <string_view>
 
 #include "../base/max_ttl.hpp"
-#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
 

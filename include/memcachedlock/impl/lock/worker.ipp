@@ -15,7 +15,6 @@
 #include "../acquire/limits.hpp"
 #include "../base/text.hpp"
 #include "../lease/lease_view.hpp"
-#include "../platform/clock.hpp"
 #include "../platform/process.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "check_options.hpp"

@@ -4,7 +4,6 @@
 
 #include <bitset>
 #include <cstddef>
-#include <memory>
 #include <optional>
 
 #include "../acquire/key_acquire.hpp"
