@@ -15,7 +15,7 @@ int main() {
   lock.lock();
   const std::stop_token lost = lock.lost();
   for (int part = 1; part <= 3 && !lost.stop_requested(); ++part) import_part(part);
-  if (lock.release() == memcachedlock::Release::lost) std::puts("the import must be repeated");
+  if (lock.release() == memcachedlock::Release::lost) std::puts("another holder may have run");
 }
 
 // Prints:

@@ -44,13 +44,14 @@ struct JobRunner {
   std::chrono::seconds ttl = 5min;
 
   [[nodiscard]] bool first_deploy(const Job& job) const {
-    const AddLock old_lock(client.servers().front(), ttl);  // adds the item "lock:feeds"
+    const AddLock old_lock(client.servers().front(), ttl);  // use your existing cache client here
     return old_lock.is_held() && second_deploy(job);
   }
 
   [[nodiscard]] bool second_deploy(const Job& job) const {
     const auto key_fn = [] { return "jobs/feeds"; };
-    return memcachedlock::with_lock(client, key_fn, job, {.timeout = ttl}).try_call();
+    const memcachedlock::LockOptions options{.timeout = ttl / 10, .renew = true, .max_hold = ttl};
+    return memcachedlock::with_lock(client, key_fn, job, options).try_call();
   }
 };
 
@@ -62,7 +63,12 @@ int main() {
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
 
   const JobRunner runner{.client = client};
-  if (!runner.first_deploy([] { std::cout << "fetching the feeds\n"; })) std::cout << "skipped\n";
+  try {
+    if (!runner.first_deploy([] { std::cout << "fetching the feeds\n"; })) std::cout << "skipped\n";
+  } catch (const memcachedlock::Error& error) {
+    std::cerr << error.what() << '\n';
+    return 1;
+  }
 }
 
 // Prints:

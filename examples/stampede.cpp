@@ -22,7 +22,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-/// Stands for your application's cache client. It treats every error as a miss.
+/// Stands for your application's cache client.
 class Cache {
  public:
   explicit Cache(const memcachedlock::ServerAddress& server) {
@@ -35,9 +35,13 @@ class Cache {
     memcached_return_t result{};
     const std::unique_ptr<char, void (*)(void*)> value(
         memcached_get(handle_.get(), key.data(), key.size(), &size, &flags, &result), std::free);
+    has_failed_ = result != MEMCACHED_SUCCESS && result != MEMCACHED_NOTFOUND;
     if (!value) return std::nullopt;
     return std::string(value.get(), size);
   }
+
+  /// Whether the last get() returned nothing because of an error rather than a miss.
+  [[nodiscard]] bool has_failed() const { return has_failed_; }
 
   void set(const std::string& key, const std::string& value, std::chrono::seconds ttl) {
     memcached_set(handle_.get(), key.data(), key.size(), value.data(), value.size(),
@@ -45,6 +49,7 @@ class Cache {
   }
 
  private:
+  bool has_failed_ = false;
   std::unique_ptr<memcached_st, void (*)(memcached_st*)> handle_{memcached_create(nullptr),
                                                                  memcached_free};
 };
@@ -82,27 +87,29 @@ class PendingCall {
 std::optional<bool> try_acquire(memcachedlock::Lock& lock) {
   try {
     return lock.try_lock();
-  } catch (const memcachedlock::Unavailable&) {
-    return std::nullopt;
-  } catch (const memcachedlock::ServerError&) {
-    return std::nullopt;
+  } catch (const memcachedlock::Unavailable& error) {
+    std::cerr << error.what() << '\n';
+  } catch (const memcachedlock::ServerError& error) {
+    std::cerr << error.what() << '\n';
   }
+  return std::nullopt;
 }
 
 std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& cache,
                           const std::function<std::string()>& build = build_report,
-                          std::chrono::milliseconds max_wait = 5s) {
+                          std::chrono::milliseconds rebuild_wait = 5s) {
   if (auto report = cache.get("report")) return *report;
+  if (cache.has_failed()) return build();  // no rebuild by another caller could reach us
 
   const PendingCall pending;  // throws Busy if 64 threads are already here
-  const auto deadline = std::chrono::steady_clock::now() + max_wait;
+  const auto deadline = std::chrono::steady_clock::now() + rebuild_wait;
   memcachedlock::Lock lock(client, "rebuild/report",
-                           {.timeout = 3s, .renew = true, .max_hold = 10s});
-  bool should_rebuild = try_acquire(lock).value_or(true);  // do not wait for a cache that is down
+                           {.timeout = 4s, .renew = true, .max_hold = 10s});
+  bool should_rebuild = try_acquire(lock).value_or(true);  // also if the lock's node is down
   for (int poll = 1; !should_rebuild && std::chrono::steady_clock::now() < deadline; ++poll) {
     std::this_thread::sleep_for(50ms);
     if (auto report = cache.get("report")) return *report;
-    if (poll % 10 == 0) should_rebuild = try_acquire(lock).value_or(false);  // outlasts a stall
+    if (poll % 10 == 0) should_rebuild = try_acquire(lock).value_or(false);  // ignores errors
   }
 
   if (auto report = cache.get("report")) return *report;  // a rebuild may have just finished

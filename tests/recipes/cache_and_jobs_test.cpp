@@ -127,6 +127,17 @@ TEST_F(Stampede, DoesNotWaitForACacheThatIsDown) {
   EXPECT_EQ(rebuilds, 2);
 }
 
+TEST_F(Stampede, DoesNotWaitIfOnlyTheEntryIsUnreachable) {
+  const LocalServer healthy;
+  const auto locks = patient_client(healthy.address(), {.best_effort = true});
+  memcachedlock::Lock rebuilding(locks, "rebuild/report", {.timeout = 1h});
+  rebuilding.lock();
+  stop_nodes();
+  stampede::Cache cache(client.servers().front());
+  const auto build = [] { return "report"; };
+  EXPECT_EQ(stampede::cached_report(locks, cache, build, 1h), "report");
+}
+
 TEST_F(Stampede, KeepsPollingTheCacheWhileTheProxyRestarts) {
   const auto misses = [&] {
     long sum = 0;
@@ -189,7 +200,7 @@ TEST_F(ReplaceAddLock, FailedJobFreesBothLocks) {
 }
 
 TEST_F(ReplaceAddLock, HungJobLosesBothLocks) {
-  host.ttl = 3s;
+  host.ttl = 20s;
   const HungJob hung([&](const Job& job) { eventually([&] { return host.first_deploy(job); }); });
   EXPECT_TRUE(eventually([&] { return other_host.first_deploy(succeed); }));
 }
