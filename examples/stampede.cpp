@@ -35,7 +35,8 @@ class Cache {
     memcached_return_t result{};
     const std::unique_ptr<char, void (*)(void*)> value(
         memcached_get(handle_.get(), key.data(), key.size(), &size, &flags, &result), std::free);
-    has_failed_ = result != MEMCACHED_SUCCESS && result != MEMCACHED_NOTFOUND;
+    // libmemcached reports some errors as a miss, so check its last error too.
+    has_failed_ = memcached_fatal(result) || memcached_fatal(memcached_last_error(handle_.get()));
     if (!value) return std::nullopt;
     return std::string(value.get(), size);
   }
