@@ -551,6 +551,22 @@ TEST_F(ShortOutage, KeepsTheOrderIfItEndsWhileWaitersAreStillLeavingTheQueue) {
   EXPECT_EQ(locked_calls, 5);
 }
 
+TEST_F(ShortOutage, KeepsTheOrderIfItEndsAsTheFirstWaiterFails) {
+  std::vector<int> order;
+  for (int call = 0; call < 6; ++call) {
+    threads.emplace_back([&, call] {
+      write([&](const mcl::Lease&) {
+        order.push_back(call);
+        sim::sleep(30ms);
+      });
+    });
+    sim::sleep(2ms);
+  }
+  stop_server_until_failure_of(threads[1]);
+  threads.clear();
+  EXPECT_EQ(order, (std::vector{0, 1, 2, 3, 4, 5}));
+}
+
 TEST_F(ShortOutage, KeepsTheOrderOfWaitersWhileALaterCallHasTheTurn) {
   std::vector<int> order;
   for (int call = 0; call < 4; ++call) {

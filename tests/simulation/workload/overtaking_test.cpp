@@ -58,8 +58,8 @@ class HotKey {
     if (fault_ == Fault::none) return;
 
     // When an outage begins, a call may get its turn before an earlier call has detected the
-    // outage.
-    max_overtakes_ = 1;
+    // outage. A set that is waiting then may lose its position in the queue.
+    max_overtakes_ = keys_.size() == 1 ? 1 : threads_ - 1;
     sim::sleep(outage_);
     if (fault_ == Fault::crash) server_.start();
   }

@@ -203,6 +203,9 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) 
   set_blocked_until({});
   if (handed_off == nullptr) {
     throw_if_earlier_call_needs_turn(routed_lock(), wait());
+    // A failure from here on is this call's own. Retrying it at once would put the call at the back
+    // of the local queue, behind the later calls that have not left that queue yet.
+    wait().queued_call = nullptr;
     has_sent_request_ = true;
   }
   const Contender::QueueJoinPolicy join_policy = queue_join_policy();
