@@ -184,6 +184,23 @@ TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyAfterAWaitOrWithMaxPending) {
   EXPECT_TRUE(call());
 }
 
+TEST_P(HotKey, AThreadThatArrivesAsAnotherGivesUpTakesOverItsEntry) {
+  const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(10s); }); });
+  sim::sleep(100ms);
+  const Client client = new_client();
+  for (int step = 1; step <= 60; ++step) {
+    const std::jthread leaving([&] { EXPECT_FALSE(mcl::Lock(client, "key").try_lock_for(30ms)); });
+    sim::sleep(20ms);
+    const std::jthread arriving([&] {
+      mcl::Lock lock(client, "key");
+      sim::stall_at_step(step, 20ms);
+      EXPECT_FALSE(lock.try_lock_for(60ms));
+    });
+    sim::sleep(25ms);
+    EXPECT_EQ(sim::waiters(server), 1) << step;
+  }
+}
+
 // The waiter behind the stalled one starts its timer at the grant, and not when the stall ends.
 TEST_P(HotKey, AWaiterThatLearnsOfItsGrantLateHasNoLongerLease) {
   mcl::Lock holder(new_client(), "key");

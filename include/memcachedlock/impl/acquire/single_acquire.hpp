@@ -66,6 +66,8 @@ class SingleAcquire final : public KeyAcquire {
   std::optional<Clock::time_point> run_step(bool cancelled);
   /// Returns false if this step must not send a request to memcached.
   [[nodiscard]] bool prepare_attempt();
+  /// Returns whether the local queue lets this waiter send a request now.
+  bool prepare_poll();
   /// Makes one attempt and handles its errors. `handed_off` is a lock that another thread of this
   /// process has passed directly to this acquire, or null.
   NextAction attempt(HandedOffLock* handed_off);

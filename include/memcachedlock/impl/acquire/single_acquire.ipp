@@ -164,7 +164,10 @@ bool SingleAcquire::prepare_attempt() {
     return true;
   }
   if (is_too_late_for_async_attempt()) return false;
-  if (!waiter_) return true;
+  return !waiter_ || prepare_poll();
+}
+
+bool SingleAcquire::prepare_poll() {
   if (!waiter_->may_poll()) return false;
 
   // Take over the place in the queue in memcached that an earlier thread left when it gave up, so
@@ -266,7 +269,7 @@ bool SingleAcquire::join_local_queue_if_contended() {
   if (!may_join_local_queue || !should_join_local_queue(spec(), wait())) return false;
 
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
-  if (waiter_->may_poll()) return false;
+  if (prepare_poll()) return false;
   notify_contended();
   return true;
 }

@@ -77,7 +77,7 @@ class Turns {
   ThreadDriver& driver_;
   std::optional<Clock::time_point> turn_first_needed_at_;
   bool may_retry_acquire_ = true;
-  // Whether the last step has failed because of an earlier call (WaitContext::queued_call).
+  // Whether the last step may have failed because of an earlier call (WaitContext::queued_call).
   bool was_queued_ = false;
 };
 
