@@ -100,9 +100,11 @@ std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& c
                           const std::function<std::string()>& build = build_report,
                           std::chrono::milliseconds rebuild_wait = 5s) {
   if (auto report = cache.get("report")) return *report;
-  if (cache.has_failed()) return build();  // no rebuild by another caller could reach us
 
   const PendingCall pending;  // throws Busy if 64 threads are already here
+  // Waiting is useless if the result of another rebuild cannot reach us.
+  if (cache.has_failed()) return build();
+
   const auto deadline = std::chrono::steady_clock::now() + rebuild_wait;
   memcachedlock::Lock lock(client, "rebuild/report",
                            {.timeout = 4s, .renew = true, .max_hold = 10s});
