@@ -93,6 +93,26 @@ TEST_F(Asio, AHungSecondServerDelaysNoOtherKeys) {
   second.resume();
 }
 
+// During a server list change, an acquire locks the key at the old server first. If it then lined
+// up behind a thread that waits for that entry, both would wait until the lease expired.
+TEST_F(Asio, AnAcquireBetweenTwoServersDoesNotQueueBehindItsOwnWaiter) {
+  const sim::Server next;
+  lock_once(mcl::Lock(client, "other"));
+  ASSERT_EQ(mcl::move_servers(client, next.address(), {.part = mcl::MoveOptions::Part::begin}),
+            mcl::Moved::begun);
+  lock_once(mcl::Lock(client, "other"));
+  sim::sleep(100ms);
+
+  mcl::Lock lock(client, "key");
+  server.delay_after("add", 50ms);
+  auto acquired = acquire(lock);
+  sim::await([&] { return !server.get("memcachedlock:key").empty(); });
+  const std::jthread waiter([&] { lock_once(mcl::Lock(client, "key")); });
+
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(acquired.get()); }), 0s, 100ms));
+  EXPECT_EQ(release(lock).get(), mcl::Release::released);
+}
+
 // Fault: a server hangs while many coroutines release or extend locks there. Promise: they all
 // share one time limit.
 TEST_F(Asio, ManyLocksThatAreDroppedAtASilentServerCostOneLimit) {

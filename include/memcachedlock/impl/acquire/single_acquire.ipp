@@ -267,6 +267,8 @@ bool SingleAcquire::uses_local_queue() const {
 bool SingleAcquire::join_local_queue_if_contended() {
   const bool may_join_local_queue = !waiter_ && uses_local_queue() && !outage_error_;
   if (!may_join_local_queue || !should_join_local_queue(spec(), wait())) return false;
+  // During a server list change, the queued threads may be waiting for this acquire's own entry.
+  if (joint_acquire_.is_held_at_first_server_only()) return false;
 
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   if (prepare_poll()) return false;
