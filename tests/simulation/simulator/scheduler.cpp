@@ -112,7 +112,8 @@ Thread& add_thread(ProcessState& process, std::function<void()> main, const Fibe
 
 void stall(Time length) {
   note("stalls for {:.6f} s", in_seconds(length));
-  this_host().stalled_until = std::max(this_host().stalled_until, true_time + length);
+  running->stalled_until = true_time + length;
+  this_host().stalled_until = std::max(this_host().stalled_until, running->stalled_until);
   sleep(length);
 }
 

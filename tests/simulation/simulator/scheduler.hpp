@@ -60,6 +60,7 @@ struct Thread {
   std::uint64_t steps_awake = 0;
   int steps_to_stall = 0;  // see stall_at_step()
   Time stall_length{};
+  Time stalled_until{};
 };
 
 /// The thread that runs. Null outside a run, and during a timer.

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "simulator/process.hpp"
+#include "simulator/scheduler.hpp"
 
 namespace workload {
 
@@ -22,6 +23,7 @@ struct Attempt {
   bool may_accept_outer_lease = false;  ///< It reenters without a request if at most 1% is missing.
   bool may_be_refused = false;          ///< Its process had `max_pending` other calls for a key.
   const sim::Host* host = &sim::this_host();
+  const sim::Thread* thread = sim::running;
 
   sim::Time asked = sim::now();
   sim::Time entered = asked;        ///< Earlier if it has entered a hold of its owner again.
