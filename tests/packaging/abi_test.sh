@@ -11,6 +11,14 @@ git cat-file -e "$release" 2>/dev/null || { echo "skipped: this checkout lacks c
 mkdir "$work/released"
 git archive "$release" | tar -x -C "$work/released"
 
+has_same_sources() {
+  for path in CMakeLists.txt cmake include src; do diff -rq -x '*.md' "$work/released/$path" $path >/dev/null || return; done
+}
+if has_same_sources; then
+  echo "the library's sources and build files are identical to those of $release"
+  exit
+fi
+
 so_version() { sed -nE 's/.*(set\(so_version|SOVERSION) ([0-9]+).*/\2/p' "$1/CMakeLists.txt"; }
 before=$(so_version "$work/released") now=$(so_version .)
 if [ "$now" -gt "$before" ]; then
