@@ -51,7 +51,7 @@ stage_more() {
 stage_release() {
   build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
   ctest --preset release -R FaultAtEveryByte
-  ctest --preset release -LE 'quick|more' -E NOT_BUILT -j 6  # many of these compile
+  ctest --preset release -LE 'quick|more' -E NOT_BUILT -j 4  # many of these compile
 }
 stage_benchmarks() {
   build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
@@ -148,6 +148,12 @@ for name in "$@" $beside; do packages+=" $(packages_of "$name")"; done
 # shellcheck disable=SC2046  # words
 need $(printf '%s\n' $packages | sort -u)
 [[ " $* " != *" quick "* ]] || want $optional_packages
+
+if [ -n "${CI:-}" ]; then
+  mkdir -p build/launcher
+  g++ -O2 -Wall -Wextra -Werror -shared -fPIC tests/support/huge_pages.cpp -o build/launcher/huge_pages.so
+  export CMAKE_CXX_COMPILER_LAUNCHER=${CMAKE_CXX_COMPILER_LAUNCHER-$PWD/tests/support/compiler_launcher.sh}
+fi
 
 notes=$(mktemp -d)
 printf %s "$left_out" >"$notes/outcomes"
