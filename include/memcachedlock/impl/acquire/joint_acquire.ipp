@@ -202,10 +202,9 @@ std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
 
 /// Takes over the position in the lock's queue in memcached from a thread of this process that has
 /// stopped waiting. A position at a different server or for a different lock mode is useless to
-/// this acquire, so it is removed. The same applies if this acquire already has a position, which
-/// it can get while it switches servers.
+/// this acquire, so it is removed.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
-  if (!is_queued() && queue_entry.is_usable_for(lock_)) {
+  if (queue_entry.is_usable_for(lock_)) {
     contender().entry().adopt_queue_entry(std::move(queue_entry.acquisition_id));
   } else {
     schedule_removal(queue_entry.lock, queue_entry.acquisition_id, WasStored::yes);
