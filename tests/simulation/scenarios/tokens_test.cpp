@@ -129,6 +129,19 @@ class Tokens : public testing::Test {
 class TokensByEqualClocks : public Tokens {
  protected:
   TokensByEqualClocks() : Tokens(0s) {}
+
+  void begin_move_with_higher_floor_at_leaving() {
+    const auto floor = [&] {
+      const std::string item = leaving.get("memcachedlock:^server");
+      return item.substr(item.find('@'));
+    };
+    begin_move();
+    const std::string first_floor = floor();
+    restart(added);
+    const sim::Process mover([&] { begin_move(); });
+    while (floor() == first_floor) sim::sleep(10us);
+    mover.kill();
+  }
 };
 
 // Fault: a server restarts again and again. Its new numbers come from a server whose clock is
@@ -207,17 +220,8 @@ TEST_F(Tokens, RiseAfterAMoverHasMadeALostItem) {
 // server restarts, and gets the former floor from the others.
 TEST_F(TokensByEqualClocks, RiseIfTheOnlyServerWithAHigherFloorRestarts) {
   const std::string key = key_at(leaving, staying);
-  const auto floor = [&] {
-    const std::string item = leaving.get("memcachedlock:^server");
-    return item.substr(item.find('@'));
-  };
   (void)next_token(old_list, key);
-  begin_move();
-  const std::string first_floor = floor();
-  restart(added);
-  const sim::Process mover([&] { begin_move(); });
-  while (floor() == first_floor) sim::sleep(10us);
-  mover.kill();
+  begin_move_with_higher_floor_at_leaving();
   const mcl::FencingToken before = next_token(old_list, key);
   restart(leaving);
   EXPECT_GT(next_token(old_list, key), before);
@@ -260,28 +264,48 @@ TEST_F(Tokens, AreNotKeptByALateExtensionAtTheNewServer) {
   sim::heal_network();
 }
 
+/// The parameter is the number of writes that reach the new server before the holder crashes.
+class LateEntryOfAnOwner : public TokensByEqualClocks, public testing::WithParamInterface<int> {
+ protected:
+  void expect_rise_after(const std::string& list, const std::function<void()>& change_list) {
+    const std::string key = key_at(leaving, staying);
+    bool holds = false;
+    const sim::Process holder([&] {
+      const mcl::MemcachedClient client(old_list,
+                                        {.connect_timeout = 5min, .operation_timeout = 5min});
+      mcl::RLock lock(client, key, of_team());
+      lock.lock();
+      holds = true;
+      sim::sleep(5min);
+    });
+    sim::await([&] { return holds; });
+    sim::partition(&holder.host(), &staying.host());
+    change_list();
+    const mcl::FencingToken before = next_token(list, key);
+
+    int writes = 0;
+    staying.after_command = [&](std::string_view command, std::string_view item) {
+      if (command != "gets" && item.ends_with(key) && ++writes == GetParam()) holder.kill();
+    };
+    sim::heal_network();
+    sim::await([&] { return writes >= GetParam(); });
+    staying.after_command = nullptr;
+    EXPECT_GT(next_token(list, key, of_team()), before);
+  }
+};
+
 // Fault: the holder of a named owner reaches the new home server only after the move, when another
 // client has held the lock. Promise: a member that joins its entry there gets a new token.
-TEST_F(Tokens, OfAnOwnerAreNotKeptByALateEntryAtTheNewServer) {
-  const std::string key = key_at(leaving, staying);
-  bool holds = false;
-  const sim::Process holder([&] {
-    const mcl::MemcachedClient client(old_list,
-                                      {.connect_timeout = 5min, .operation_timeout = 5min});
-    mcl::RLock lock(client, key, of_team());
-    lock.lock();
-    holds = true;
-    sim::sleep(5min);
-  });
-  sim::await([&] { return holds; });
-  sim::partition(&holder.host(), &staying.host());
-  move_to(new_list);
-  const mcl::FencingToken before = next_token(new_list, key);
-  staying.delay_after("append", 10s);
-  sim::heal_network();
-  sim::await([&] { return staying.get("memcachedlock:" + key).find(" #") != std::string::npos; });
-  EXPECT_GT(next_token(new_list, key, of_team()), before);
+TEST_P(LateEntryOfAnOwner, DoesNotKeepItsToken) {
+  expect_rise_after(new_list, [&] { move_to(new_list); });
 }
+
+// The late entry must not get a new token either, because its writer does not know the floor.
+TEST_P(LateEntryOfAnOwner, GetsNoTokenBelowTheFloorOfTheOldServer) {
+  expect_rise_after(old_list, [&] { begin_move_with_higher_floor_at_leaving(); });
+}
+
+INSTANTIATE_TEST_SUITE_P(Writes, LateEntryOfAnOwner, testing::Values(1, 2));
 
 }  // namespace
 }  // namespace tokens_test

@@ -71,12 +71,12 @@ class HomeServers {
   /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
   /// so that tokens from the key's new server are higher than all tokens from its old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& admission) const;
-  /// Returns the token from the server at which the key was locked first, if there is one and the
-  /// lease there is still valid, or else `local_token`. Once that lease has expired, another client
-  /// may have held the lock with a higher token.
+  [[nodiscard]] bool has_lease_at_first_server_expired() const {
+    return first_server_ && Clock::now() >= inherited_token_.until;
+  }
+  /// Returns the token from the server at which the key was locked first, or else `local_token`.
   [[nodiscard]] FencingToken inherited_token_or(FencingToken local_token) const {
-    return inherited_token_.token && Clock::now() < inherited_token_.until ? inherited_token_.token
-                                                                           : local_token;
+    return inherited_token_.token ? inherited_token_.token : local_token;
   }
 
  private:

@@ -28,6 +28,10 @@ std::optional<Response> propose_fencing_token(PendingEntry& entry, const HomeSer
                              home_servers.is_server_pair_outdated(*versioned_metadata)))
     return std::nullopt;
 
+  // Another client may since have held the lock with a higher token, even with a higher floor. A
+  // member that joins this entry must then propose a token itself.
+  if (home_servers.has_lease_at_first_server_expired()) return std::nullopt;
+
   std::string log_op;
   append_fence_op(log_op, entry.id(),
                   home_servers.inherited_token_or(
