@@ -44,10 +44,15 @@ tests=(unit_test rlock_test)
 cmake --build "$work/build" -- memcachedlock_cli "${tests[@]}" >"$work/log" ||
   { cat "$work/log"; exit 1; }
 
-run() { "$emulator" -L "$work/root" "$@"; }
+runner=("$emulator" -L "$work/root")
+# Most x86-64 kernels run i386 programs themselves, which is many times faster.
+loader=$work/root/lib/$triplet/ld-linux.so.2
+if "$loader" --version &>/dev/null; then
+  runner=("$loader" --library-path "$work/root/lib/$triplet:$work/root/usr/lib/$triplet")
+fi
 for test in "${tests[@]}"; do
   # qemu 7.2 can't fork a process that has threads. The names of such tests say that they fork.
-  run "$work/build/tests/$test" --gtest_brief=1 --gtest_filter='-*Process*:*Fork*'
+  "${runner[@]}" "$work/build/tests/$test" --gtest_brief=1 --gtest_filter='-*Process*:*Fork*'
 done
 
 # Processes: the program, several at a time, with a memcached of their own.
