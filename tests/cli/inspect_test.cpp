@@ -148,7 +148,7 @@ TEST_F(CliOutage, AGuardIsShownBeforeTheFirstUse) {
 
 TEST_F(CliOutage, AGuardIsShownAfterAFlushUntilItEnds) {
   ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
-  server.ask("flush_all");
+  server.flush();
   expect_note("and flushed since");
   ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
   set_first_use(-3'600);  // keeps the guard at its beginning, however slow the machine is

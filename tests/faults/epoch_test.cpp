@@ -68,7 +68,7 @@ TEST(Epochs, AFlushThatKeepsTheServersItemCounts) {
   server.ask("flush_all in vain");
   EXPECT_TRUE(mcl::Lock(patient_client(server.address()), "key").try_lock());
   EXPECT_EQ(server.get(server_item), item);
-  server.ask("flush_all");
+  server.flush();
   store(server, server_item, item);
   // A new client notices it, although it writes a longer lease to the item first. Then it makes a
   // new item, from which all clients learn of the flush.

@@ -40,7 +40,7 @@ TEST_F(Restart, AFlushIsARestart) {
   const auto known = client();
   mcl::Lock holder(known, "key", with_guard(mcl::RestartGuard::known));
   holder.lock();
-  server.ask("flush_all");
+  server.flush({"key"});
   EXPECT_FALSE(mcl::Lock(known, "other", with_guard(mcl::RestartGuard::known)).try_lock());
   EXPECT_TRUE(holder.extend());
 }

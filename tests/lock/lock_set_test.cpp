@@ -181,7 +181,7 @@ TEST_F(Sets, AreLostTogether) {
 TEST_F(Sets, AFlushIsNotTakenForARelease) {
   mcl::LockSet set(*client, {"a", "b"}, {.restart_guard = mcl::RestartGuard::off});
   set.lock();
-  (void)server.ask("flush_all\r\n");
+  server.flush({"a", "b"});
   EXPECT_EQ(set.release(), mcl::Release::lost);
 }
 

@@ -123,7 +123,7 @@ TEST_F(Reentry, ALostLeaseIsReportedAtEachDepth) {
   mcl::RLock inner(*client, "key", options);
   outer.lock();
   inner.lock();
-  server.ask("flush_all");
+  server.flush({"key"});
   EXPECT_FALSE(outer.extend());
   EXPECT_THROW(lock_once(mcl::RLock(*client, "key", options)), mcl::LeaseLost);
   EXPECT_EQ(inner.release(), mcl::Release::lost);

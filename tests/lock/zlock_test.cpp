@@ -173,7 +173,7 @@ TEST_F(Outside, AReservationOfALostLockIsNone) {
       *client, key,
       [&] {
         if (++runs > 1) return;
-        server.ask("flush_all");
+        server.flush({"key"});
         throw Conflict("store");
       },
       options);

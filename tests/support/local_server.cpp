@@ -153,6 +153,18 @@ std::string LocalServer::ask(const std::string& command, const std::string& end)
   return answer;
 }
 
+void LocalServer::flush(std::initializer_list<std::string_view> keys) const {
+  // Delete before flushing, so that items which clients create after the flush are kept.
+  std::string commands;
+  const auto add_delete = [&](std::string_view name) {
+    commands.append("delete memcachedlock:").append(name).append("\r\n");
+  };
+  for (const std::string_view key : keys) add_delete(key);
+  for (const char* name : {"^granted", "^earlier", "^doubt", "^flushes", "^epoch", "^server"})
+    add_delete(name);
+  ask(commands + "flush_all", "OK\r\n");
+}
+
 long LocalServer::counted(std::initializer_list<std::string_view> figures) const {
   const std::string stats = ask("stats", "END\r\n");
   long sum = 0;
