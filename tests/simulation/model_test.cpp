@@ -190,7 +190,8 @@ class ModelOfMemcached : public testing::TestWithParam<bool> {
     }
   }
 
-  LocalServer server;
+  // In memcached 1.6.25 and later, a flush skips any item that an LRU thread has locked.
+  LocalServer server{std::vector<std::string>{"-o", "no_lru_maintainer,no_lru_crawler"}};
 };
 
 TEST_P(ModelOfMemcached, AnswersAsARealOneBeforeAndAfterARestart) {

@@ -43,8 +43,9 @@ class LocalServer {
   /// Sends one command in the text protocol on a connection of its own. Returns the answer up to
   /// `end`.
   std::string ask(const std::string& command, const std::string& end = "\r\n") const;
-  /// Flushes the server, and makes sure that the library's own items and the records of `keys` are
-  /// gone. In memcached 1.6.25 and later, `flush_all` alone can miss an item that was just used.
+  /// Deletes the library's own items and the records of `keys` under the default prefix, and then
+  /// flushes the server. In memcached 1.6.25 and later, `flush_all` alone can miss an item that was
+  /// just used. Concurrent clients can see the intermediate states.
   void flush(std::initializer_list<std::string_view> keys = {}) const;
   /// The sum of these figures of `stats`.
   [[nodiscard]] long counted(std::initializer_list<std::string_view> figures) const;

@@ -633,6 +633,7 @@ class Nemesis {
         break;
       case 1:
         ++struck_["flushed"];
+        // With memcached 1.6.25 or later, this can admit a second holder (PROTOCOL.md, "Limits").
         server.ask("flush_all");
         break;
       case 2: {
