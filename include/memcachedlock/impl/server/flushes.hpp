@@ -1,12 +1,12 @@
 // Detects a `flush_all` that deleted the locks but not the server metadata, the item whose
 // disappearance normally reveals a flush (PROTOCOL.md, "Rules of restarts").
 //
-// memcached 1.6.25 and later may keep an item that is being read during a flush. The metadata is
+// memcached 1.6.25 and later may keep an item that was used just before a flush. The metadata is
 // therefore suspect if its SERVER_ID counts fewer flushes than the server reports, but memcached
 // also counts flushes that it rejects or delays. `PREFIX^flushes`, which every writer of the
-// metadata adds, resolves the ambiguity. It is read only when the counts differ, so that a read
-// cannot make it survive a flush. If it is then missing, or has a higher count than the SERVER_ID,
-// the metadata gets a new SERVER_ID.
+// metadata adds, resolves the ambiguity. It is checked only when the counts differ, because a read
+// could make it survive a flush too. If it is then missing, or has a higher count than the
+// SERVER_ID, the metadata gets a new SERVER_ID.
 #pragma once
 
 #include <optional>

@@ -33,7 +33,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   // only executed flushes, prefer the count that clients store in the item `^flushes`. That count
   // changes only after a flush has really deleted the item, because clients write it only with
   // `add`. Unlike the metadata, this item is unlikely to survive a flush, because only items that
-  // are read during the flush can survive and this one is rarely read.
+  // were just used can survive and this one is rarely used.
   std::uint64_t flushes = reading.flushes;
   if (metadata != nullptr && RestartTracker::predates_last_flush(*metadata, flushes)) {
     const auto flush_count_item = connection.write_and_read({.key = flush_count_key(prefix)}).lock;

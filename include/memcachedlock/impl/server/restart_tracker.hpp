@@ -72,7 +72,7 @@ class RestartTracker {
   void note_reading(const ClockReading& reading);
   /// Records how many flushes the server has executed, and the longest lease of clients that run
   /// earlier library versions. The flush count is needed to recognize metadata that has survived a
-  /// flush and needs a new id. Since 1.6.25, memcached may keep an item that is read during
+  /// flush and needs a new id. Since 1.6.25, memcached may keep an item that was used just before
   /// `flush_all`, although it drops the locks.
   void note_flush_count(std::uint64_t flushes, std::chrono::milliseconds legacy_max_lease);
   /// Whether the server was flushed after `metadata` was created. `flushes` is the server's current
