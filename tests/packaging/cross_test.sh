@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # cross_test.sh arm64|i386 [RELEASE]: builds the library, the program and some of the tests for
-# another kind of machine, with the packages of a Debian of that kind, and runs them by qemu-user
-# against this machine's own memcached.
+# another kind of machine, with the packages of a Debian of that kind, and runs them natively or
+# with qemu-user against this machine's own memcached.
 set -euo pipefail
 architecture=$1
 source=$(cd "$(dirname "$0")/../.." && pwd)
