@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # run.sh           the stage `quick`: tests each public header, in about five minutes on two cores
-# run.sh --all     all stages, as CI does
+# run.sh --ci      the stages that every change must pass, in about half an hour
+# run.sh --all     all stages, which must pass before a release
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
 # run.sh --list    the names of the stages
 # run.sh --coverage  which lines the tests reach; at least 95 % must be
@@ -12,8 +13,11 @@ source tests/support/need.sh
 
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
-sleeping_stages="debian13 release benchmarks torture oldest arm64 i386 tsan asan"
+sleeping_stages="debian13 compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
 computing_stages="newest models lint"
+ci_stages="quick more compatibility manual cost sanitizers"
+
+manual_tests="^(Guide|Example|Recipes|Handler$|ManPage$|AlertRules$|Prose$|Errors$|Docs$|Layers$)"
 
 # Left out of `quick` and `more`, because they need a heavy package or much time. Other stages run them.
 heavy="FaultAtEveryByte|AreARedis|Locales|PrometheusScrapes|ContentionCounts|AddressTranslation|Exit.EndsWellAtAny"
@@ -24,13 +28,13 @@ of_one_thread="^Record|KeyDumps|Eviction|Hostile|Binary|Unix"
 # Left out under all sanitizers: these run a compiler or localedef, or measure the heap of glibc.
 of_no_sanitizer="Misuse|Locales|NothingIsLeftOfAMovedOne"
 
-# build PRESET TARGET [OPTION...]
+# build PRESET TARGETS [OPTION...]
 build() (
   mkdir -p "build/$1"
   exec 9<"build/$1"
   flock 9  # see stage_prebuild
   cmake --preset "$1" "${@:3}" >/dev/null
-  cmake --build --preset "$1" --target "$2" --parallel "$(nproc)"
+  cmake --build --preset "$1" --target $2 --parallel "$(nproc)"
 )
 
 partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
@@ -48,16 +52,26 @@ stage_more() {
   build release more_tests $partly
   run_labelled more
 }
+stage_compatibility() {
+  build release "tests/compatibility/all memcachedlock_cli"
+  ctest --preset release -R '^Compatibility'
+}
+stage_manual() {
+  build release "examples/all memcachedlock_cli cache_and_jobs_test version_column_test handler_test"
+  ctest --preset release -R "$manual_tests" -j 6
+}
+stage_cost() {
+  build release cost_calls
+  tests/cost/run.sh build/release/tests/cost_calls
+}
 stage_release() {
   build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
   ctest --preset release -R FaultAtEveryByte
-  ctest --preset release -LE 'quick|more' -E NOT_BUILT -j 4  # many of these compile
+  ctest --preset release -LE 'quick|more' -E "NOT_BUILT|^Compatibility|$manual_tests" -j 4  # many of these compile
 }
 stage_benchmarks() {
   build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
   tests/benchmarks/run.sh --brief
-  build release cost_calls
-  tests/cost/run.sh build/release/tests/cost_calls
 }
 stage_torture() {
   tests/torture.sh 20
@@ -65,6 +79,16 @@ stage_torture() {
   tests/torture.sh 12 "$RANDOM" moves
   tests/torture.sh 10 "$RANDOM" majority
   tests/store_torture.sh 15
+}
+# The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.
+stage_prebuild_sanitizers() {
+  build tsan lock_test
+  build asan simulation_test
+}
+stage_sanitizers() {
+  stage_prebuild_sanitizers
+  ctest --preset tsan -L quick -E "^Postgres|$of_one_thread|$of_no_sanitizer"
+  ctest --preset asan -R '^Simulation' -E Simulation.replay
 }
 # --all compiles for the next two stages while earlier ones sleep.
 stage_prebuild() {
@@ -77,7 +101,7 @@ stage_tsan() {
 }
 stage_asan() {
   build asan all
-  ctest --preset asan -E "FaultAtEveryByte|Simulation.replay|$of_no_sanitizer"
+  ctest --preset asan -E "Simulation.replay|$of_no_sanitizer"
   tests/fuzz/run.sh 15
   build release simulation_test
   tests/simulation/replay_test.sh build/{release,asan}/tests/simulation/simulation_test
@@ -129,10 +153,11 @@ run() {
 beside=
 case $* in
   "") set -- quick ;;
+  --ci) beside="prebuild_sanitizers lint"; set -- $ci_stages ;;
   --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
-  --help) sed -n '2,7s/^# //p' tests/run.sh; exit ;;
-  --list) printf '%s\n' quick more $sleeping_stages $computing_stages; exit ;;
+  --help) sed -n '2,8s/^# //p' tests/run.sh; exit ;;
+  --list) printf '%s\n' quick more sanitizers $sleeping_stages $computing_stages; exit ;;
 esac
 for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
@@ -148,12 +173,6 @@ for name in "$@" $beside; do packages+=" $(packages_of "$name")"; done
 # shellcheck disable=SC2046  # words
 need $(printf '%s\n' $packages | sort -u)
 [[ " $* " != *" quick "* ]] || want $optional_packages
-
-if [ -n "${CI:-}" ]; then
-  mkdir -p build/launcher
-  g++ -O2 -Wall -Wextra -Werror -shared -fPIC tests/support/huge_pages.cpp -o build/launcher/huge_pages.so
-  export CMAKE_CXX_COMPILER_LAUNCHER=${CMAKE_CXX_COMPILER_LAUNCHER-$PWD/tests/support/compiler_launcher.sh}
-fi
 
 notes=$(mktemp -d)
 printf %s "$left_out" >"$notes/outcomes"

@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export LC_ALL=C
-export GLIBC_TUNABLES=glibc.malloc.hugetlb=1  # see support/compiler_launcher.sh
+export GLIBC_TUNABLES=glibc.malloc.hugetlb=1  # Page faults are slow in a virtual machine.
 log=build/lint/clang-tidy.log
 
 # Version 22 takes half the time of earlier ones, because it does not search the headers of the system.
@@ -21,8 +21,7 @@ mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
 # Also left out: files that only include a header, and the programs of earlier releases, which never change.
 others='^(?!.*/build/lint/(examples/|tests/alone/|tests/compatibility/CMakeFiles/(locks|others)_[0-9a-f]{7}))'
 {
-  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp tests/support/huge_pages.cpp -- \
-    -std=c++20 -Iinclude -Iexamples{,/catalog,/handler} &&
+  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++20 -Iinclude -Iexamples{,/catalog,/handler} &&
     run-clang-tidy-22 "${tidy[@]}" -p build/lint "$others"
 } 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log || { grep -E 'error|signal' $log; exit 1; }
 

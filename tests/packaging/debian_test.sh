@@ -93,4 +93,4 @@ test -s /usr/share/man/man1/memcachedlock.1.gz
 test -s /usr/share/doc/libmemcachedlock-dev/examples/guide/locks.md
 EOF
 # mmdebstrap's root has no /proc; nothing here needs it.
-env -u CMAKE_CXX_COMPILER_LAUNCHER chroot "$work/root" /bin/sh /tmp/try.sh
+chroot "$work/root" /bin/sh /tmp/try.sh
