@@ -132,6 +132,67 @@ TEST_P(Exit, LetsTheLastHandlerConnectAndFindItsKey) {
   })));
 }
 
+/// Exits while a global thread holds a renewed lock, and runs `job` in that thread after the
+/// library's exit handler. The process succeeds if `job` returns true.
+[[noreturn]] void exit_during_job(const std::function<mcl::MemcachedClient()>& make_client,
+                                  const std::function<bool(mcl::Lock&)>& job) {
+  alarm(120);
+  static std::jthread pool;
+  std::atomic<bool> has_started = false;
+  pool = std::jthread([&](const std::stop_token& stop) {
+    mcl::Lock lock(make_client(), "key", {.timeout = 3s, .renew = true});
+    lock.lock();
+    has_started = true;
+    while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);
+    if (!job(lock)) _exit(1);
+  });
+  while (!has_started) std::this_thread::sleep_for(1ms);
+  std::exit(0);
+}
+
+TEST_P(Exit, RenewsTheLockOfAStaticThreadWithoutCallingTheObserver) {
+  struct Counter final : mcl::Observer {
+    void on_event(const mcl::Event& /*event*/) override { ++calls; }
+    std::atomic<int> calls = 0;
+  };
+  const auto counter = std::make_shared<Counter>();
+  options.observer = counter;
+  const auto job = [&](mcl::Lock& lock) {
+    counter->calls = 0;
+    std::this_thread::sleep_for(4s);
+    return counter->calls == 0 && lock.release() == mcl::Release::released;
+  };
+  EXPECT_TRUE(
+      ended_well(in_child([&]() -> bool { exit_during_job([&] { return client(); }, job); })));
+}
+
+TEST_P(Exit, RenewsOrReportsTheLossAfterOpenSslHasShutDown) {
+  const auto make_client = [&] {
+    OPENSSL_init_ssl(0, nullptr);
+    return client();
+  };
+  const auto job = [](mcl::Lock& lock) {
+    const std::stop_token lost = lock.lost();
+    std::this_thread::sleep_for(4s);
+    return lost.stop_requested() || lock.owns_lock();
+  };
+  EXPECT_TRUE(ended_well(in_child([&]() -> bool { exit_during_job(make_client, job); })));
+}
+
+TEST(ExitDuringJob, ReclaimsALockThatIsAcquiredOnANewServer) {
+  const LocalServer first;
+  LocalServer second;
+  const auto job = [&](mcl::Lock& /*outer*/) {
+    const auto client = patient_client(second.address());
+    mcl::Lock lock(client, "key", {.timeout = 1h});
+    lock.lock();
+    second.flush();
+    return eventually([&] { return mcl::inspect(client, "key").has_value(); });
+  };
+  EXPECT_TRUE(ended_well(in_child(
+      [&]() -> bool { exit_during_job([&] { return patient_client(first.address()); }, job); })));
+}
+
 INSTANTIATE_TEST_SUITE_P(Connections, Exit,
                          testing::Values(Kind{"bare", false, nullptr}, Kind{"tls", true, nullptr},
                                          Kind{"plain", false, "plain"},

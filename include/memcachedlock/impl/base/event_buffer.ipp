@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
 #include "callbacks.hpp"
 
@@ -26,6 +27,8 @@ thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
 
 template <class Deliver>
 void call_observer_safely(Observer& observer, const Deliver& deliver) noexcept {
+  // The observer may use static objects, which another thread is now destroying.
+  if (Scheduler::is_this_thread_past_exit()) return;
   const unsigned generation = process_generation();
   const NoCancellation no_cancellation;
   try {

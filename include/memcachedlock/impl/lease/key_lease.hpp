@@ -212,6 +212,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
    public:
     explicit Watchdog(KeyLease& lease) : lease_(lease) {}
     std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
+    [[nodiscard]] bool protects_lease() const noexcept override { return true; }
 
    private:
     KeyLease& lease_;

@@ -104,6 +104,7 @@ class RenewedEntry final : public Scheduler::Task {
   [[nodiscard]] const void* group() const noexcept override { return &held_entry.lock.server(); }
   [[nodiscard]] double batch_share() const noexcept override;
   [[nodiscard]] bool may_be_postponed() const noexcept override;
+  [[nodiscard]] bool protects_lease() const noexcept override { return true; }
   void run_batch(Scheduler::Batch batch, std::chrono::milliseconds timeout,
                  std::span<std::optional<Scheduler::Times>> next_run) override;
 
