@@ -131,6 +131,16 @@ TEST_F(WholeLease, ThatCannotBeMadeLeavesTheOuterLevelItsLease) {
   EXPECT_TRUE(mcl::Lock(client, key).try_lock());
 }
 
+TEST_F(WholeLease, OfAnUncontendedSetIsNotUsedUpByASlowServer) {
+  mcl::LockSet set(client, {key_at(servers[0]), key_at(servers[1])}, {.timeout = 4s});
+  set.lock();
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  sim::Server& contacted_last = servers.at(key_at(servers[0]) < key_at(servers[1]) ? 1 : 0);
+  contacted_last.pause(500ms);
+  set.lock();
+  EXPECT_GT(set.remaining(), 3960ms);
+}
+
 TEST_F(WholeLease, OfAMajorityIsNotUsedUpByAServerThatHangs) {
   mcl::MajorityLock lock(client, "key");
   for (sim::Server& hanging : servers) {

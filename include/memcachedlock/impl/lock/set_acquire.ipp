@@ -106,7 +106,8 @@ std::optional<NextStep> SetAcquire::begin_next_key() {
 /// first have used up part of theirs during the wait (PROTOCOL.md, "Rules of leases").
 bool SetAcquire::needs_extension_before_return() const {
   if (has_waited_for_any_key_ && key_states_.size() > 1) return true;
-  const bool lease_may_be_partly_used = has_waited_for_any_key_ || keys_.first().is_majority();
+  const bool lease_may_be_partly_used =
+      has_waited_for_any_key_ || key_states_.size() > 1 || keys_.first().is_majority();
   return lease_may_be_partly_used && std::ranges::any_of(hold_.keys, is_lease_partly_used);
 }
 
