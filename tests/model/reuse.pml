@@ -122,9 +122,9 @@ inline renew() {
 }
 
 inline enter_inner_level() {
-  owed = LEASE;
+  if :: owed = LEASE :: owed = 2 fi;
 #ifndef NO_EXTEND
-  renew();
+  if :: lease < owed -> renew() :: else fi;
 #endif
   atomic {
     assert(lease >= owed && token > last_token);

@@ -2,6 +2,7 @@
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/lock_types.hpp"
+#include "unexposed_lock.hpp"
 #include "wire/record.hpp"
 
 namespace grants_test {
@@ -13,8 +14,7 @@ TEST(Grant, ToAnEntryThatNoReadHasShownIsNotBelievedLater) {
   sim::Server server;
   int holders = 0;
   const auto wait_and_hold = [&] {
-    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 5s}),
-                              "key");
+    UnexposedLock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 5s}), "key");
     const std::lock_guard held(lock);
     EXPECT_EQ(++holders, 1);
     sim::sleep(4s);

@@ -5,6 +5,7 @@
 #include "scenario.hpp"
 #include "support/recorder.hpp"
 #include "three_servers.hpp"
+#include "unexposed_lock.hpp"
 
 namespace hot_key_test {
 namespace {
@@ -78,7 +79,7 @@ std::vector<LockKind> lock_kinds() {
           {"semaphore", locked({.slots = 2}), {1, 1}, {2, 1}},
           {"with_zlock", zlocked({}), {1, 0}, {1, 0}},
           {"with_zlock, short timeout", zlocked({.timeout = 500ms}), {1, 0}, {1, 0}},
-          {"with_zlock, visible lease", use_lease, {1, 0}, {2, 1}},
+          {"with_zlock, visible lease", use_lease, {1, 1}, {2, 1}},
           {"with_zlock, renewed", zlocked({.renew = true}), {1, 1}, {2, 1}},
           {"with_zlock, fail-closed",
            zlocked({.on_unavailable = mcl::OnUnavailable::fail}),
@@ -160,7 +161,7 @@ TEST_P(HotKey, PassesBetweenThreadsWithoutARequestUnlessCodeCanSeeTheToken) {
   EXPECT_GT(count_free_handoffs(zlocked({.max_pending = 8})), 0);
 }
 
-TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyAfterAWaitOrWithMaxPending) {
+TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyWithMaxPending) {
   const Client client = new_client();
   const auto nested_call_sends_request = [&] {
     const long reads = server.counted({"cmd_get"});
@@ -181,7 +182,42 @@ TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyAfterAWaitOrWithMaxPending) {
 
   const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
   sim::sleep(50ms);
-  EXPECT_TRUE(call());
+  EXPECT_FALSE(call());
+}
+
+// The first thread waits for another process, and the second one reuses the first thread's entry.
+TEST_P(HotKey, ANestedLockReentersAnUnconfirmedLeaseWithoutARequestAndKeepsItsTimeout) {
+  const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
+  for (const bool reuses_entry : {false, true}) {
+    sim::sleep(50ms);
+    sim::Time entered_at = sim::never;
+    const sim::Process frozen([&] {
+      const Client client = new_client();
+      const std::jthread earlier([&] {
+        if (reuses_entry) zlocked({.timeout = 1s})(client, [] { sim::sleep(20ms); });
+      });
+      sim::sleep(10ms);
+      zlocked({.timeout = 1s})(client, [&] {
+        mcl::RLock inner(client, "key", {.timeout = 300ms});
+        server.pause(100ms);
+        EXPECT_LT(sim::time_of([&] { inner.lock(); }), 1ms);
+        entered_at = sim::now();
+        sim::this_process::kill();
+      });
+    });
+    frozen.join();
+    locked({})(new_client(), [&] { EXPECT_GT(sim::now() - entered_at, 300ms); });
+  }
+}
+
+TEST_P(HotKey, AVisibleLeaseSurvivesAStallRightAfterItsGrant) {
+  const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
+  sim::sleep(50ms);
+  mcl::ZLock<Conflict> lock(new_client(), "key");
+  lock.lock();
+  server.pause(2500ms);
+  sim::sleep(3s);
+  EXPECT_GT(lock.remaining(), 26s);
 }
 
 TEST_P(HotKey, AThreadThatArrivesAsAnotherGivesUpTakesOverItsEntry) {
@@ -207,10 +243,10 @@ TEST_P(HotKey, AWaiterThatLearnsOfItsGrantLateHasNoLongerLease) {
   holder.lock();
   sim::Time lease_end{};
   const sim::Process stalled([&] {
-    mcl::with_zlock<Conflict>(new_client(), "key", [&](const mcl::Lease& lease) {
-      lease_end = sim::now() + lease.remaining();
-      sim::this_process::kill();
-    })();
+    UnexposedLock lock(new_client(), "key");
+    lock.lock();
+    lease_end = sim::now() + lock.remaining();
+    sim::this_process::kill();
   });
   sim::sleep(100ms);
   const sim::Process next(
@@ -255,12 +291,11 @@ class PolledGrant : public testing::Test {
   sim::Time first_lease{};
   const sim::Process waiter{[this] {
     sim::sleep(100ms);
-    mcl::with_zlock<Conflict>(Client(server.address(), {.notify = false}), "key",
-                              [&](const mcl::Lease& lease) {
-                                first_lease = lease.remaining();
-                                sim::sleep(100ms);
-                                EXPECT_GT(lease.remaining(), 29s);
-                              })();
+    UnexposedLock lock(Client(server.address(), {.notify = false}), "key");
+    lock.lock();
+    first_lease = lock.remaining();
+    sim::sleep(100ms);
+    EXPECT_GT(lock.remaining(), 29s);
   }};
 };
 

@@ -17,6 +17,7 @@
 #include "support/loopback.hpp"
 #include "support/recorder.hpp"
 #include "support/reserved_port.hpp"
+#include "unexposed_lock.hpp"
 
 namespace notification_test {
 namespace {
@@ -24,7 +25,7 @@ namespace {
 class Notifications : public HandWritten<sim::Server> {
  protected:
   /// Only such a lock relies on a datagram. Like stranger(), it uses no local queue.
-  [[nodiscard]] mcl::ZLock<Conflict> soft_lock() const {
+  [[nodiscard]] UnexposedLock soft_lock() const {
     return {client, "key", {.owner = mcl::OwnerId::unique()}};
   }
   /// Returns when a waiter has joined the queue, and pauses between two polls.
@@ -170,7 +171,7 @@ TEST_F(Notifications, AMessageThatComesTooLateIsNotBelieved) {
   put_holder();
   bool has = false;
   const sim::Process waiter([&] {
-    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(server.address()), "key");
+    UnexposedLock lock(mcl::MemcachedClient(server.address()), "key");
     lock.lock();
     has = true;
     EXPECT_EQ(lock.release(), mcl::Release::released);

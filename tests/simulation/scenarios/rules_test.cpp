@@ -10,6 +10,7 @@
 #include "support/hand_written.hpp"
 #include "support/lock_types.hpp"
 #include "three_servers.hpp"
+#include "unexposed_lock.hpp"
 
 namespace rules_test {
 namespace {
@@ -58,7 +59,7 @@ TEST_F(Rules, AGrantAfterTheEndOfAWaitIsConfirmedFirst) {
   first.lock();
   bool holds = false;
   const sim::Process waiter([&] {
-    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 2s});
+    UnexposedLock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 2s});
     const std::lock_guard held(lock);
     holds = true;
     sim::sleep(1s);

@@ -176,7 +176,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 /// appending our entry instead.
 Response Contender::send_first_request() {
   // A poll that finds our grant can complete the acquire only if it also reads the server metadata.
-  if (entry_.is_in_record() && spec().is_fail_open()) return entry_.writer().read_with_metadata();
+  if (entry_.is_in_record() && !spec().relies_on_lease) return entry_.writer().read_with_metadata();
   if (!may_write_new_entry()) return entry_.writer().read();
   const KeyStats& stats = spec().stats;
 
@@ -532,9 +532,7 @@ std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
                                                    bool has_same_metadata) const {
   const auto& metadata = entry_.queue_wait().metadata();
   const auto lease = decide_short_lease(
-      {.is_fail_open = spec().is_fail_open(),
-       .is_renewed = spec().options.renew,
-       .is_lease_visible = spec().relies_on_lease,
+      {.relies_on_lease = spec().relies_on_lease,
        .is_best_effort = spec().cluster->options().best_effort,
        .has_named_owner = lock_request().owner.is_named(),
        .is_server_list_changing =

@@ -26,9 +26,7 @@ struct LastPoll {
 };
 
 struct GrantInputs {
-  bool is_fail_open = false;
-  bool is_renewed = false;
-  bool is_lease_visible = false;
+  bool relies_on_lease = true;  ///< see LockSpec::relies_on_lease
   bool is_best_effort = false;
   bool has_named_owner = false;
   bool is_server_list_changing = false;
@@ -45,17 +43,16 @@ struct GrantInputs {
 /// The lease starts at `last_poll.sent_at`, which certainly preceded the grant.
 [[nodiscard]] constexpr std::optional<std::chrono::milliseconds> decide_short_lease(
     const GrantInputs& inputs) {
-  // These holders rely on their full lease. If their process stalled before the background thread
-  // had confirmed the grant, another client could take the lock within 2 s.
-  if (!inputs.is_fail_open || inputs.is_renewed) return std::nullopt;
+  // If the process or the server stalled before the background thread had confirmed the grant, the
+  // holder would lose its lease within 2 s.
+  if (inputs.relies_on_lease) return std::nullopt;
 
   // The fencing token would depend on another server, or on the owner's other members.
   if (inputs.is_server_list_changing || inputs.has_named_owner) return std::nullopt;
 
   // Different metadata may mean a different server list or fencing epoch. Best-effort mode has no
-  // metadata and its records can be evicted, so it confirms every lease that code can rely on.
-  if (inputs.is_best_effort ? inputs.is_lease_visible : !inputs.has_same_metadata)
-    return std::nullopt;
+  // metadata.
+  if (!inputs.is_best_effort && !inputs.has_same_metadata) return std::nullopt;
 
   // A delayed refresh can move the END of an entry backward until the entry is confirmed.
   if (inputs.has_unacked_write) return std::nullopt;

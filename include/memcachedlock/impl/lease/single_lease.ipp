@@ -26,7 +26,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock, granted.lease, granted.confirmed),
+    : KeyLease(granted.lock, granted.lease),
       cohort_(granted.cohort),
       entries_(*this, std::move(granted)) {}
 

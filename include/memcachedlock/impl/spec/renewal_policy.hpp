@@ -38,8 +38,8 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
 /// Apart from that, any flags can be combined with any options.
 class RenewalPolicy {
  public:
-  /// Keeps a reference to `spec`. `is_confirmed` is false for a short lease and for a reused entry.
-  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length, bool is_confirmed);
+  /// Keeps a reference to `spec`.
+  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length);
 
   /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
@@ -120,7 +120,6 @@ class RenewalPolicy {
   [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockSpec& spec_;
-  const bool started_confirmed_;
   const Clock::time_point acquired_at_ = Clock::now();
   // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
   // be sequentially consistent, because give_up_if_unexposed() relies on their order when it

@@ -37,9 +37,8 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
           .is_provisional = true};
 }
 
-RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length, bool is_confirmed)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length)
     : spec_(spec),
-      started_confirmed_(is_confirmed),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
       current_length_(granted_length),
@@ -66,8 +65,7 @@ bool RenewalPolicy::is_entry_reusable() const {
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.relies_on_lease) return false;
-  // A lease that started without a write of its own is partly spent, and its entry may be gone.
-  if (is_provisional() || (is_unexposed() && !started_confirmed_)) return true;
+  if (is_provisional()) return true;
   // With `max_pending`, a nested lock gets a full lease whether or not the entry was reused.
   if (spec_.options.max_pending > 0 && is_entry_reusable()) return true;
 
