@@ -2,6 +2,7 @@
 // shares a lock with the previous one, so their jobs do not overlap.
 #include <libmemcached-1.0/memcached.h>
 
+#include <algorithm>
 #include <chrono>
 #include <functional>
 #include <iostream>
@@ -50,7 +51,8 @@ struct JobRunner {
 
   [[nodiscard]] bool second_deploy(const Job& job) const {
     const auto key_fn = [] { return "jobs/feeds"; };
-    const memcachedlock::LockOptions options{.timeout = ttl / 10, .renew = true, .max_hold = ttl};
+    const auto lease = std::min(ttl, 30s);
+    const memcachedlock::LockOptions options{.timeout = lease, .renew = true, .max_hold = ttl};
     return memcachedlock::with_lock(client, key_fn, job, options).try_call();
   }
 };

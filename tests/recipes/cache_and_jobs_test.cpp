@@ -5,6 +5,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -199,8 +200,13 @@ TEST_F(ReplaceAddLock, FailedJobFreesBothLocks) {
   EXPECT_TRUE(eventually([&] { return other_host.first_deploy(succeed); }));
 }
 
+TEST_F(ReplaceAddLock, AcceptsAShortTtl) {
+  host.ttl = 9s;
+  EXPECT_TRUE(host.first_deploy(succeed));
+}
+
 TEST_F(ReplaceAddLock, HungJobLosesBothLocks) {
-  host.ttl = 20s;
+  host.ttl = 5s;
   const HungJob hung([&](const Job& job) { eventually([&] { return host.first_deploy(job); }); });
   EXPECT_TRUE(eventually([&] { return other_host.first_deploy(succeed); }));
 }
