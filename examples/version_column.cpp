@@ -15,6 +15,22 @@ using namespace std::chrono_literals;
 
 namespace {
 
+/// Executes a write in autocommit mode. Throws pqxx::in_doubt_error if the connection fails,
+/// because the write may have been committed and must not be retried blindly.
+pqxx::result exec_write(pqxx::nontransaction& work, const std::string& sql) {
+  try {
+    return work.exec(sql);
+  } catch (const pqxx::broken_connection& error) {
+    throw pqxx::in_doubt_error(error.what());
+  } catch (const pqxx::sql_error& error) {
+    // A TCP timeout has no SQLSTATE, class 08 is a connection exception, and 57P is a shutdown.
+    const auto& state = error.sqlstate();
+    if (state.empty() || state.starts_with("08") || state.starts_with("57P"))
+      throw pqxx::in_doubt_error(error.what());
+    throw;
+  }
+}
+
 struct StaleVersion {};
 
 void deposit(ConnectionPool& pool, int id, long amount) {
@@ -24,9 +40,9 @@ void deposit(ConnectionPool& pool, int id, long amount) {
   const pqxx::result found = work.exec("SELECT balance, version FROM wallets" + where);
   const long balance = found.at(0)["balance"].as<long>() + amount;
   const long version = found.at(0)["version"].as<long>();
-  const pqxx::result updated =
-      work.exec("UPDATE wallets SET version = version + 1, balance = " + work.quote(balance) +
-                where + " AND version = " + work.quote(version));
+  const pqxx::result updated = exec_write(  // throws pqxx::in_doubt_error if the connection fails
+      work, "UPDATE wallets SET version = version + 1, balance = " + work.quote(balance) + where +
+                " AND version = " + work.quote(version));
   if (updated.affected_rows() == 0) throw StaleVersion();  // another writer committed first
 }
 

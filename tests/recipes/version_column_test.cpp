@@ -53,6 +53,16 @@ TEST(VersionColumn, LosesNoUpdateUnderFaults) {
   EXPECT_THROW(make_deposits(), pqxx::check_violation);
   execute("ALTER TABLE wallets DROP CONSTRAINT empty");
 
+  // If the connection fails during the update, the caller cannot know whether it was committed.
+  for (const std::string fault : {"PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)",
+                                  "RAISE connection_failure", "RAISE admin_shutdown"}) {
+    execute("CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN " + fault +
+            "; END $$");
+    execute("CREATE TRIGGER fail AFTER UPDATE ON wallets EXECUTE FUNCTION fail()");
+    EXPECT_THROW(make_deposits(), pqxx::in_doubt_error) << fault;
+    execute("DROP TRIGGER fail ON wallets; DROP FUNCTION fail");
+  }
+
   // The next update hangs before it locks the row, so other writers can overtake it.
   execute(
       "CREATE SEQUENCE updates;"
