@@ -22,7 +22,8 @@ using namespace std::chrono_literals;
 
 namespace {
 
-/// Stands for your application's cache client.
+/// Stands for your application's cache client, which must retry a failed read or write once. After
+/// the cache or its proxy restarts, the first command fails because its connection is stale.
 class Cache {
  public:
   explicit Cache(const memcachedlock::ServerAddress& server) {
@@ -31,25 +32,36 @@ class Cache {
 
   std::optional<std::string> get(const std::string& key) {
     std::size_t size = 0;
-    std::uint32_t flags = 0;
-    memcached_return_t result{};
-    const std::unique_ptr<char, void (*)(void*)> value(
-        memcached_get(handle_.get(), key.data(), key.size(), &size, &flags, &result), std::free);
-    // libmemcached reports some errors as a miss, so check its last error too.
-    has_failed_ = memcached_fatal(result) || memcached_fatal(memcached_last_error(handle_.get()));
+    std::unique_ptr<char, void (*)(void*)> value(nullptr, std::free);
+    run_with_retry([&] {
+      std::uint32_t flags = 0;
+      memcached_return_t result{};
+      value.reset(memcached_get(handle_.get(), key.data(), key.size(), &size, &flags, &result));
+      // libmemcached reports some errors as a miss, so check its last error too.
+      return memcached_fatal(result) ? result : memcached_last_error(handle_.get());
+    });
     if (!value) return std::nullopt;
     return std::string(value.get(), size);
   }
 
-  /// Whether the last get() returned nothing because of an error rather than a miss.
+  /// Whether the last command failed. A miss is not a failure.
   [[nodiscard]] bool has_failed() const { return has_failed_; }
 
   void set(const std::string& key, const std::string& value, std::chrono::seconds ttl) {
-    memcached_set(handle_.get(), key.data(), key.size(), value.data(), value.size(),
-                  static_cast<time_t>(ttl.count()), 0);
+    run_with_retry([&] {
+      return memcached_set(handle_.get(), key.data(), key.size(), value.data(), value.size(),
+                           static_cast<time_t>(ttl.count()), 0);
+    });
   }
 
  private:
+  /// Does not retry a timeout, which would only double the wait for a hung cache.
+  void run_with_retry(const std::function<memcached_return_t()>& command) {
+    memcached_return_t result = command();
+    if (memcached_fatal(result) && result != MEMCACHED_TIMEOUT) result = command();
+    has_failed_ = memcached_fatal(result);
+  }
+
   bool has_failed_ = false;
   std::unique_ptr<memcached_st, void (*)(memcached_st*)> handle_{memcached_create(nullptr),
                                                                  memcached_free};
@@ -96,9 +108,13 @@ std::optional<bool> try_acquire(memcachedlock::Lock& lock) {
   return std::nullopt;
 }
 
+constexpr auto lease = 3s;
+constexpr auto rebuild_time = 2s;  // the slowest rebuild, plus a margin
+
+/// The default wait covers a rebuild that crashes, its lease, and the rebuild that replaces it.
 std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& cache,
                           const std::function<std::string()>& build = build_report,
-                          std::chrono::milliseconds rebuild_wait = 5s) {
+                          std::chrono::milliseconds rebuild_wait = lease + 2 * rebuild_time) {
   if (auto report = cache.get("report")) return *report;
 
   const PendingCall pending;  // throws Busy if 64 threads are already here
@@ -107,7 +123,7 @@ std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& c
 
   const auto deadline = std::chrono::steady_clock::now() + rebuild_wait;
   memcachedlock::Lock lock(client, "rebuild/report",
-                           {.timeout = 4s, .renew = true, .max_hold = 10s});
+                           {.timeout = lease, .renew = true, .max_hold = 10s});
   bool should_rebuild = try_acquire(lock).value_or(true);  // also if the lock's node is down
   for (int poll = 1; !should_rebuild && std::chrono::steady_clock::now() < deadline; ++poll) {
     std::this_thread::sleep_for(50ms);

@@ -158,6 +158,31 @@ TEST_F(Stampede, KeepsPollingTheCacheWhileTheProxyRestarts) {
   EXPECT_EQ(rebuilds, 0);
 }
 
+TEST_F(Stampede, ReadsTheEntryDespiteAStaleConnection) {
+  stampede::Cache cache(client.servers().front());
+  cache.set("report", "cached", 1h);
+  proxy.stop();
+  proxy.start();
+  EXPECT_EQ(stampede::cached_report(client, cache), "cached");
+}
+
+TEST_F(Stampede, StoresTheEntryDespiteAStaleConnection) {
+  request([&] {
+    proxy.stop();
+    proxy.start();
+  });
+  request(succeed);
+  EXPECT_EQ(rebuilds, 1);
+}
+
+TEST_F(Stampede, WaitsForTheLeaseAndTwoRebuilds) {
+  other_host.lock();
+  stampede::Cache cache(client.servers().front());
+  const auto began = std::chrono::steady_clock::now();
+  stampede::cached_report(client, cache, [] { return "report"; });
+  EXPECT_GE(std::chrono::steady_clock::now() - began, stampede::lease + 2 * stampede::rebuild_time);
+}
+
 TEST_F(Stampede, RejectsOnlyMissesAtTheThreadLimit) {
   {
     const std::vector<stampede::PendingCall> others(stampede::PendingCall::limit);
