@@ -198,7 +198,8 @@ void CommandLine::add_common_options() {
 
 void CommandLine::add_tls_options() {
   app.add_flag("--tls", common.uses_tls,
-               "Connect with TLS (implied by the TLS options below and by MEMCACHEDLOCK_TLS=on)");
+               "Connect with TLS (implied by the TLS options below and by MEMCACHEDLOCK_TLS=on)")
+      ->each([this](const std::string&) { common.has_tls_flag = true; });
   const auto add_tls_option = [this](const char* name, std::string& value, const char* help_text,
                                      const char* type) {
     // Each of these options enables TLS even if its value is empty, so that an unset shell variable

@@ -40,7 +40,10 @@ std::string read_password(const std::string& file) {
 // variable.
 
 void apply_tls_options(const CommonOptions& common, ClientOptions& options) {
-  if (!common.uses_tls) return;
+  if (!common.uses_tls) {
+    if (common.has_tls_flag) options.tls.reset();
+    return;
+  }
   TlsOptions& tls = options.tls ? *options.tls : options.tls.emplace();
   for (const auto field : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
                            &TlsOptions::key_file, &TlsOptions::server_name}) {

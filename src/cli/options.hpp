@@ -24,7 +24,8 @@ struct CommonOptions {
   std::string password_file;
   std::optional<milliseconds> request_timeout;
   bool uses_tls = false;
-  TlsOptions tls;  ///< from the command line; empty fields fall back to the environment
+  bool has_tls_flag = false;  ///< distinguishes --tls=off from the default
+  TlsOptions tls;             ///< from the command line; empty fields fall back to the environment
   std::optional<bool> best_effort;  ///< default: MEMCACHEDLOCK_BEST_EFFORT
   bool notify = true;
   bool json = false;

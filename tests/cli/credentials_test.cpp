@@ -40,6 +40,21 @@ TEST_F(Credentials, AKeyInPlaceOfASettingIsNotShown) {
   expect_refusal(run(unquoted));
 }
 
+TEST_F(Credentials, TlsOffOverridesTheEnvironment) {
+  const Words command = line({"--tls=off", "list"});
+  EXPECT_EQ(Program(command, {{"MEMCACHEDLOCK_TLS", "on"}}).wait().status, 0);
+  EXPECT_EQ(Program(command, {{"MEMCACHEDLOCK_TLS_CA", file("missing")}}).wait().status, 0);
+}
+
+TEST_F(Credentials, TlsStaysOnIfTheCommandLineAlsoEnablesIt) {
+  for (const Words& words : {Words{"list"}, Words{"list", "--tls=off", "--tls"},
+                             Words{"list", "--tls=off", "--tls-name=locks"},
+                             Words{"list", "--tls-name=locks", "--tls=off"}}) {
+    const Ended ended = Program(line(words), {{"MEMCACHEDLOCK_TLS_CA", file("missing")}}).wait();
+    EXPECT_TRUE(contains(ended.errors, "cannot be used for TLS")) << words.back();
+  }
+}
+
 TEST_F(Credentials, APasswordWorksWithOrWithoutTheMarksOfItsFile) {
   const auto expect_login = [&](const SaslServer& at, const std::string& text) {
     std::ofstream(file("password")) << text;

@@ -9,7 +9,7 @@ _memcachedlock_where() {
     word=${words[at]}
     case $word in
       --) return ;;
-      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=* | --best-effort | --best-effort=* | --tls | --tls-*=*)
+      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=* | --best-effort | --best-effort=* | --tls | --tls=* | --tls-*=*)
         where+=("${word//[\"\'\\]/}")
         ;;
       --servers | --scope | --prefix | --sasl-user | --password-file | --tls-*)

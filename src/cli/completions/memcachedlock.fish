@@ -7,7 +7,7 @@ function __memcachedlock_keys
     set -l where
     for at in (seq 2 (count $words))
         switch $words[$at]
-            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*' --best-effort '--best-effort=*' --tls '--tls-*=*'
+            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*' --best-effort '--best-effort=*' --tls '--tls=*' '--tls-*=*'
                 set -a where $words[$at]
             case --servers --scope --prefix --sasl-user --password-file '--tls-*'
                 set -q words[(math $at + 1)]; and set -a where $words[$at]=$words[(math $at + 1)]
