@@ -31,7 +31,8 @@ class OpenSslScope : private ForkBlocker, public OpenSslExitGuard {
 std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& openssl_scope);
 
 /// Returns the options with absolute paths, because the process may change its working directory.
-/// Throws InvalidOption if the options or their files are unusable.
+/// Throws InvalidOption if the options or their files are unusable, or if BoringSSL replaces
+/// OpenSSL.
 TlsOptions validated_tls_options(TlsOptions tls);
 
 }  // namespace memcachedlock::detail

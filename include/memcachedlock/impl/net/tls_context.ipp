@@ -1,6 +1,7 @@
 #include "tls_context.hpp"
 
 #include <fmt/format.h>
+#include <openssl/crypto.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
@@ -10,6 +11,7 @@
 #include <filesystem>
 #include <map>
 #include <new>
+#include <string_view>
 #include <system_error>
 #include <utility>
 
@@ -176,6 +178,17 @@ void validate_and_make_absolute(std::string& file, std::string_view option) {
   if (!error && !file.empty()) file = absolute_path.string();
 }
 
+/// Throws InvalidOption if calls to OpenSSL reach BoringSSL. It defines only some of OpenSSL's
+/// symbols, so the remaining functions would crash on its objects.
+void reject_boringssl() {
+  if (std::string_view(OpenSSL_version(OPENSSL_VERSION)).find("BoringSSL") ==
+      std::string_view::npos)
+    return;
+  throw InvalidOption(
+      "TLS cannot be used, because this application links BoringSSL, whose symbols replace "
+      "OpenSSL's; build its dependencies with OpenSSL (for gRPC, -DgRPC_SSL_PROVIDER=package)");
+}
+
 }  // namespace
 
 OpenSslScope::OpenSslScope() noexcept {
@@ -220,6 +233,7 @@ TlsOptions validated_tls_options(TlsOptions tls) {
         fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",
                     redacted_setting(tls.server_name)));
   }
+  reject_boringssl();
   try {
     if (const OpenSslScope openssl_scope; openssl_scope.is_usable())
       (void)cached_tls_context(tls, OnUnusableFiles::fail);
