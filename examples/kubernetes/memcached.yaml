@@ -17,7 +17,7 @@ spec:
       containers:
         - name: memcached
           image: memcached:1.6
-          args: ["-M", "-m", "64"]
+          args: ["-M", "-F", "-m", "64"]
           resources:  # pods that stay within their requests are evicted last
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 128Mi}

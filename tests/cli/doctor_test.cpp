@@ -35,7 +35,8 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   }
   const Ended none = run_at("/no/socket", {"doctor"});
   EXPECT_EQ(none.status, 2);
-  EXPECT_NE(none.output.find("to start one: memcached -M -m 64 -s /no/socket"), std::string::npos)
+  EXPECT_NE(none.output.find("to start one: memcached -M -F -m 64 -s /no/socket"),
+            std::string::npos)
       << none.output;
   {
     // The server has only just been started, which is the only warning.

@@ -21,7 +21,7 @@ service = specs["v1", "Service", servers["serviceName"]]
 server_labels = servers["template"]["metadata"]["labels"]
 assert service["clusterIP"] == "None"
 assert service["selector"] == servers["selector"]["matchLabels"] == server_labels
-assert "-M" in servers["template"]["spec"]["containers"][0]["args"]
+assert {"-M", "-F"} <= set(servers["template"]["spec"]["containers"][0]["args"])
 assert servers["minReadySeconds"] >= 45 + 30  # the gap between restarts plus the DNS cache
 
 cron = specs["batch/v1", "CronJob", "reports"]

@@ -13,6 +13,11 @@ if grep -nE 'cmake --build.* (--parallel|-j) *($|[&;`-])' "${documents[@]}"; the
   status=1
 fi
 
+if grep -nP 'memcached -M(?! -F)' README.md examples/guide/*.md; then
+  echo "without -F, a flush can admit a second holder"
+  status=1
+fi
+
 tests/packaging/links_test.sh . || status=1
 
 # A test is named `Suite.Test`, and a whole suite `Suite.*`.
