@@ -7,6 +7,7 @@
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/contains.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/patient_client.hpp"
 
@@ -81,6 +82,53 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   }
   const Ended full = run_at(small.address(), {"doctor"});
   EXPECT_NE(full.output.find("has evicted"), std::string::npos) << full.output;
+}
+
+/// Checks that `doctor` passes a server that reports this version and setting, and returns its
+/// notes.
+std::string notes_for(const std::string& version, const std::string& setting,
+                      const std::string& mode = "--best-effort=off") {
+  const LocalServer server({"-M"});
+  FaultProxy proxy(server.port());
+  proxy.follow([&](std::string& request) {
+    if (!request.starts_with("stats")) return std::string();
+    std::string response = server.ask(request.substr(0, request.find('\r')), "END\r\n");
+    request.clear();
+    for (const std::string& stat : {"STAT version " + version, "STAT " + setting}) {
+      const auto start = response.find(stat.substr(0, stat.rfind(' ') + 1));
+      if (start != std::string::npos) response.erase(start, response.find('\n', start) + 1 - start);
+      response.insert(0, stat + "\r\n");
+    }
+    return response;
+  });
+
+  Ended ended;
+  EXPECT_TRUE(eventually([&] {  // A busy machine can cause a warning about latency.
+    ended = run_at(proxy.address(), {mode, "doctor", "--json"});
+    return ended.status == 0;
+  })) << ended.output;
+  const Json result = Json::parse(ended.output).at(0);
+  EXPECT_EQ(result.at("findings"), Json::array());
+  std::string notes;
+  for (const Json& note : result.at("notes")) notes += "  note: " + note.get<std::string>() + '\n';
+  EXPECT_TRUE(contains(run_at(proxy.address(), {mode, "doctor"}).output, notes));
+  return notes;
+}
+
+TEST(DoctorNotes, RecommendDisablingFlushesThatClientsCanMiss) {
+  EXPECT_TRUE(contains(notes_for("1.6.25", "flush_enabled yes"), "with -F"));
+  EXPECT_EQ(notes_for("1.6.25", "flush_enabled no"), "");
+  EXPECT_EQ(notes_for("1.6.25", "flush_enabled yes", "--best-effort"), "");
+  for (const char* const version : {"1.6.9", "1.6.24"})
+    EXPECT_EQ(notes_for(version, "flush_enabled yes"), "");
+}
+
+TEST(DoctorNotes, RecommendUpgradingAProxyThatMisreadsBatches) {
+  for (const char* const version : {"1.6.35", "1.6.38"})
+    EXPECT_TRUE(contains(notes_for(version, "proxy_enabled yes", "--best-effort"), "1.6.39"));
+  for (const char* const version : {"1.6.34", "1.6.39"})
+    EXPECT_EQ(notes_for(version, "proxy_enabled yes", "--best-effort"), "");
+  EXPECT_EQ(notes_for("1.6.38", "proxy_enabled no", "--best-effort"), "");
 }
 
 }  // namespace

@@ -14,6 +14,7 @@
 #include "../platform/process.hpp"
 #include "../server/metadata_store.hpp"
 #include "../waiting/waker.hpp"
+#include "memcachedlock/detail/server_settings.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -248,6 +249,12 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     result.trouble = fmt::format("{} is unavailable: {}", server.name(), failure.what());
   }
   return result;
+}
+
+bool detail::is_setting_on(const MemcachedClient& client, const ServerAddress& address,
+                           const char* name) {
+  Server& server = Cluster::of(client).server_at(address);
+  return text_stat(optional_statistics(server, "settings"), name) == "yes";
 }
 
 Traffic traffic(const MemcachedClient& client, const ServerAddress& address) {
