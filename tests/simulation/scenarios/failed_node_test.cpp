@@ -36,13 +36,16 @@ class BestEffortProxy : public BestEffort {
       if (std::string value; !command.starts_with("get") && std::getline(lines, value))
         command += '\n' + value;
       command += '\n';
+      const bool is_probe = command.starts_with("cas") && contains(command, " 0 1 0 ");
       if (fails) {
         if (!has_reply && *time_to_fail > 0s) delayed_writes.push_back(command);
         if (!has_reply && !reports_noreply_errors) continue;
-        ++(command.starts_with("cas") && contains(command, " 0 1 0 ") ? failed_probes : failures);
+        ++(is_probe ? failed_probes : failures);
         failed_batches += contains(command, ":good") ? 1 : 0;
         sim::sleep(std::max<sim::Time>(received_at + *time_to_fail - sim::now(), 0s));
         response += "SERVER_ERROR backend failure\r\n";
+      } else if (is_probe && is_out_of_tiny_items) {
+        response += "SERVER_ERROR out of memory storing object\r\n";
       } else if (!has_reply && delays_writes) {
         delayed_writes.push_back(command);
       } else {
@@ -66,6 +69,7 @@ class BestEffortProxy : public BestEffort {
   std::string failing_prefix = "memcachedlock:bad";
   bool reports_noreply_errors = false;
   bool delays_writes = false;
+  bool is_out_of_tiny_items = false;
   std::vector<std::string> delayed_writes;
   int failures = 0;
   int failed_probes = 0;
@@ -330,6 +334,17 @@ TEST_F(BestEffortProxy, TheRemovalsForADeadNodeHaveABoundedRate) {
   sim::sleep(1s);
   EXPECT_EQ(failures, 0);
   EXPECT_NEAR(failed_probes, 2'000, 200);
+}
+
+TEST_F(BestEffortProxy, AFullNodeKeepsItsLocksWhenAnotherNodeDies) {
+  const auto proxied = proxy_client();
+  mcl::Lock good(proxied, "good", {.renew = true});
+  good.lock();
+  is_out_of_tiny_items = true;
+  time_to_fail = 0s;
+  EXPECT_FALSE(runs_locked(proxied, "bad"));
+  sim::sleep(40s);
+  EXPECT_TRUE(good.owns_lock());
 }
 
 /// The parameters are the number of keys and the duration of the node's stall in milliseconds.

@@ -73,7 +73,9 @@ class NodeFailures::Probe final : public Scheduler::Task {
             !socket_->receive(responses, began + owner.operation_timeout_))
           return socket_.reset();
       }
-      if (responses.starts_with("SERVER_ERROR")) {
+      // A node that has no room for the probe's empty value may still be able to renew locks.
+      if (responses.starts_with("SERVER_ERROR") &&
+          !responses.starts_with("SERVER_ERROR out of memory")) {
         owner.note_failure(Clock::now() - began);
         owner.note_failed_items({&item, 1});
       } else {
