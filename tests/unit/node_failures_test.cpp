@@ -16,7 +16,7 @@ TEST(NodeFailures, RemembersABoundedNumberOfItems) {
   constexpr std::size_t limit = NodeFailures::max_remembered_items;
   for (std::size_t number = 0; number <= limit; ++number) {
     const std::string item = std::to_string(number);
-    failures->note_failed_items({&item, 1});
+    failures->note_failed_items({&item, 1}, {});
   }
 
   const auto is_remembered = [&](std::size_t number) {

@@ -15,7 +15,8 @@ namespace {
 using mcl::Release;
 struct Conflict {};
 
-/// A proxy with two nodes. The second one stores the keys that start with "bad".
+/// A proxy with three nodes. The second one stores the keys that start with "bad". The third one is
+/// always down, and stores the keys that contain "dead".
 class BestEffortProxy : public BestEffort {
  protected:
   BestEffortProxy() {
@@ -29,6 +30,7 @@ class BestEffortProxy : public BestEffort {
   std::string respond(const std::string& request) {
     std::istringstream lines(request);
     std::string response;
+    if (sim::now() < paused_until) sim::sleep(paused_until - sim::now());
     const sim::Time received_at = sim::now();
     for (std::string command; std::getline(lines, command);) {
       const bool has_reply = !command.ends_with("noreply\r");
@@ -44,6 +46,8 @@ class BestEffortProxy : public BestEffort {
         failed_batches += contains(command, ":good") ? 1 : 0;
         sim::sleep(std::max<sim::Time>(received_at + *time_to_fail - sim::now(), 0s));
         response += "SERVER_ERROR backend failure\r\n";
+      } else if (contains(command.substr(0, command.find('\n')), "dead")) {
+        if (has_reply) response += "SERVER_ERROR backend failure\r\n";
       } else if (is_probe && is_out_of_tiny_items) {
         response += "SERVER_ERROR out of memory storing object\r\n";
       } else if (!has_reply && delays_writes) {
@@ -66,6 +70,7 @@ class BestEffortProxy : public BestEffort {
   }
 
   std::optional<sim::Time> time_to_fail;  // Set while the second node is dead or hung.
+  sim::Time paused_until{};
   std::string failing_prefix = "memcachedlock:bad";
   bool reports_noreply_errors = false;
   bool delays_writes = false;
@@ -345,6 +350,87 @@ TEST_F(BestEffortProxy, AFullNodeKeepsItsLocksWhenAnotherNodeDies) {
   EXPECT_FALSE(runs_locked(proxied, "bad"));
   sim::sleep(40s);
   EXPECT_TRUE(good.owns_lock());
+}
+
+TEST_F(BestEffortProxy, APauseOfTheProxyDoesNotMakeADeadNodeHung) {
+  const auto proxied = proxy_client();
+  std::deque<std::jthread> threads;
+  int next_key = 0;
+  for (int index = 0; index < 4; ++index) {
+    threads.emplace_back([&](const std::stop_token& stop) {
+      for (; !stop.stop_requested(); sim::sleep(sim::between(20ms, 60ms))) {
+        const int number = next_key++;
+        EXPECT_FALSE(runs_locked(proxied, fmt::format("dead{}", number)));
+        EXPECT_TRUE(runs_locked(proxied, fmt::format("good{}", number)));
+      }
+    });
+  }
+  sim::sleep(2s);
+  for (const sim::Time pause : {70ms, 70ms, 300ms, 70ms, 300ms}) {
+    paused_until = sim::now() + pause;
+    sim::sleep(1s);
+  }
+  threads.clear();
+}
+
+TEST_F(BestEffortProxy, AHungNodeIsDetectedBesideADeadOne) {
+  for (const sim::Time proxy_timeout : {50ms, 400ms}) {
+    sim::Process([&] {
+      const auto proxied = proxy_client();
+      EXPECT_FALSE(runs_locked(proxied, "dead"));
+      sim::sleep(1s);
+      time_to_fail = proxy_timeout;
+      const sim::Time detected_by = sim::now() + 3 * proxy_timeout + 100ms;
+      for (int index = 0; index < 150; ++index, sim::sleep(20ms)) {
+        const bool may_block = sim::now() < detected_by;
+        const sim::Time latency = sim::time_of([&] {
+          // In a probe, the keys of the dead node come before and after those of the hung node.
+          for (const char* prefix : {"bad", "a-dead", "dead"})
+            EXPECT_FALSE(runs_locked(proxied, fmt::format("{}{}", prefix, index)));
+        });
+        EXPECT_TRUE(may_block || latency < 10ms) << index;
+      }
+      sim::this_process::kill();
+    }).join();
+  }
+}
+
+TEST_F(BestEffortProxy, TheProbeConfirmsASlowErrorWithoutAnotherCall) {
+  const auto proxied = proxy_client();
+  EXPECT_FALSE(runs_locked(proxied, "dead"));
+  sim::sleep(1s);
+  time_to_fail = 100ms;
+  EXPECT_FALSE(runs_locked(proxied, "bad"));
+  sim::sleep(300ms);
+  EXPECT_FALSE(runs_locked(proxied, "bad2"));
+  EXPECT_EQ(failures, 1);
+}
+
+TEST_F(BestEffortProxy, AnErrorThatAgreesWithTheProbeNeedsNoConfirmation) {
+  const auto proxied = proxy_client();
+  time_to_fail = 0s;
+  EXPECT_FALSE(runs_locked(proxied, "bad"));
+  sim::sleep(1s);
+  for (int call = 0; call < 2; ++call) EXPECT_FALSE(runs_locked(proxied, "bad2"));
+  EXPECT_EQ(failures, 2);
+
+  time_to_fail = 400ms;
+  sim::sleep(3s);
+  for (int call = 0; call < 10; ++call) {
+    mcl::Lock lock(proxied, fmt::format("bad-{}", call / 2));
+    EXPECT_THROW(lock.lock(), mcl::Unavailable);
+  }
+  EXPECT_EQ(failures, 7);
+}
+
+TEST_F(BestEffortProxy, AHungNodeStaysHungWhileHealthyKeysAreProbed) {
+  const auto proxied = proxy_client();
+  time_to_fail = 50ms;
+  EXPECT_FALSE(runs_locked(proxied, "bad"));
+  // These keys precede "bad" in a probe, so the slow response is a healthy one.
+  for (int index = 0; index < 300; ++index, sim::sleep(10ms))
+    EXPECT_FALSE(runs_locked(proxied, fmt::format("a{}", index)));
+  EXPECT_LE(failed_probes, 11);  // No error needed a confirmation.
 }
 
 /// The parameters are the number of keys and the duration of the node's stall in milliseconds.

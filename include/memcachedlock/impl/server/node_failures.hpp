@@ -40,8 +40,8 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
   }
   /// Records a SERVER_ERROR that took `latency` to arrive.
   void note_failure(Clock::duration latency) noexcept;
-  /// Records the items of the request that has failed. Call note_failure() first.
-  void note_failed_items(std::span<const std::string> items) noexcept;
+  /// Records the items of a request that has failed after `latency`. Call note_failure() first.
+  void note_failed_items(std::span<const std::string> items, Clock::duration latency) noexcept;
   void note_healthy_item(const std::string& item) noexcept;
 
   /// Whether an acquire should fail without sending a request.
@@ -54,7 +54,8 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
 
  private:
   class Probe;
-  /// An item is suspect if a request failed that also contained other items.
+  /// An item is suspect if a request failed that also contained other items, or if its error was
+  /// slow and needs confirmation.
   enum class Health { unknown, suspect, failed, healthy };
   struct ItemState {
     Health health = Health::unknown;
@@ -74,6 +75,10 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
     std::weak_ptr<Probe> probe MCL_GUARDED_BY(mutex);
   };
 
+  [[nodiscard]] bool is_slow(Clock::duration latency) const noexcept;
+  /// Whether an error that has just arrived was slow, but may have come from a dead node during a
+  /// pause of this process or the proxy.
+  [[nodiscard]] bool needs_confirmation(Clock::duration latency) const noexcept;
   /// Returns what is known about the item, and has it probed unless it is healthy.
   ItemState look_up_and_probe(const std::string& item) noexcept;
 
@@ -83,6 +88,8 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
   const std::chrono::milliseconds operation_timeout_;
   std::atomic<Clock::time_point> failing_until_{};
   std::atomic<Clock::time_point> hung_until_{};
+  // According to the last probe, a request sent before this time should fail quickly if it fails.
+  std::atomic<Clock::time_point> fails_fast_until_{};
   PerProcess<State> state_;
 };
 

@@ -66,6 +66,9 @@ class NodeFailures::Probe final : public Scheduler::Task {
     socket_->send(commands, Clock::now() + owner.operation_timeout_);
 
     std::string responses;
+    // Pipelined responses arrive together, so an error counts as slow if any wait before it was.
+    Clock::duration latency{};
+    bool has_error = false;
     for (const std::string& item : items) {
       const auto began = Clock::now();
       while (responses.find('\n') == std::string::npos) {
@@ -73,16 +76,23 @@ class NodeFailures::Probe final : public Scheduler::Task {
             !socket_->receive(responses, began + owner.operation_timeout_))
           return socket_.reset();
       }
+      latency = std::max(latency, Clock::now() - began);
       // A node that has no room for the probe's empty value may still be able to renew locks.
       if (responses.starts_with("SERVER_ERROR") &&
           !responses.starts_with("SERVER_ERROR out of memory")) {
-        owner.note_failure(Clock::now() - began);
-        owner.note_failed_items({&item, 1});
+        owner.note_failure(latency);
+        owner.note_failed_items({&item, 1}, latency);
+        has_error = true;
       } else {
         owner.note_healthy_item(item);
       }
       responses.erase(0, responses.find('\n') + 1);
     }
+    if (!has_error) return;
+    const auto now = Clock::now();
+    owner.fails_fast_until_.store(owner.is_slow(latency)
+                                      ? std::min(now, owner.fails_fast_until_.load())
+                                      : now + node_failure_lifetime);
   } catch (const std::exception&) {
     socket_.reset();  // The remaining items are probed when they are next needed.
   }
@@ -145,15 +155,25 @@ NodeFailures::ItemState NodeFailures::look_up_and_probe(const std::string& item)
 
 // Observations
 
+bool NodeFailures::is_slow(Clock::duration latency) const noexcept {
+  constexpr milliseconds min_hang{40};
+  return latency >= std::min(min_hang, operation_timeout_ / 4);
+}
+
+bool NodeFailures::needs_confirmation(Clock::duration latency) const noexcept {
+  return is_slow(latency) && Clock::now() - latency < fails_fast_until_.load();
+}
+
 void NodeFailures::note_failure(Clock::duration latency) noexcept {
   // Allow for the time that the next probe takes to fail.
   const auto until = Clock::now() + node_failure_lifetime + 2 * latency;
   failing_until_.store(std::max(until, failing_until_.load()));
-  constexpr milliseconds min_hang{40};
-  if (latency >= std::min(min_hang, operation_timeout_ / 4)) hung_until_.store(until);
+  if (is_slow(latency) && !needs_confirmation(latency)) hung_until_.store(until);
 }
 
-void NodeFailures::note_failed_items(std::span<const std::string> items) noexcept try {
+void NodeFailures::note_failed_items(std::span<const std::string> items,
+                                     Clock::duration latency) noexcept try {
+  const bool is_conclusive = items.size() == 1 && !needs_confirmation(latency);
   State& state = state_.get();
   {
     const MutexLock lock(state.mutex);
@@ -164,7 +184,7 @@ void NodeFailures::note_failed_items(std::span<const std::string> items) noexcep
     // If no item explains the failure, another node has failed, which may store any of the items.
     if (std::ranges::all_of(items, is_healthy)) state.forget_all();
     for (const std::string& item : items) {
-      if (!is_healthy(item)) state.set(item, items.size() == 1 ? Health::failed : Health::suspect);
+      if (!is_healthy(item)) state.set(item, is_conclusive ? Health::failed : Health::suspect);
     }
     state.last_failed_item = items.front();
   }
