@@ -336,9 +336,10 @@ TEST_F(BestEffortProxy, TheRemovalsForADeadNodeHaveABoundedRate) {
     EXPECT_FALSE(runs_locked(proxied, fmt::format("bad{}", index)));
   sim::sleep(1s);
   failures = failed_probes = 0;
+  EXPECT_TRUE(runs_locked(proxied, "good"));  // A healthy key is not a sign of recovery.
   sim::sleep(1s);
   EXPECT_EQ(failures, 0);
-  EXPECT_NEAR(failed_probes, 2'000, 200);
+  EXPECT_LT(failed_probes, 100);
 }
 
 TEST_F(BestEffortProxy, AFullNodeKeepsItsLocksWhenAnotherNodeDies) {
@@ -431,6 +432,22 @@ TEST_F(BestEffortProxy, AHungNodeStaysHungWhileHealthyKeysAreProbed) {
   for (int index = 0; index < 300; ++index, sim::sleep(10ms))
     EXPECT_FALSE(runs_locked(proxied, fmt::format("a{}", index)));
   EXPECT_LE(failed_probes, 11);  // No error needed a confirmation.
+}
+
+TEST_F(BestEffortProxy, TheRemovalsForARecoveredNodeDoNotWaitForADeadOne) {
+  const auto proxied = proxy_client();
+  std::deque<mcl::Lock> locks;
+  for (int index = 0; index < 100; ++index)
+    locks.emplace_back(proxied, fmt::format("bad{}", index)).lock();
+  time_to_fail = 0s;
+  locks.clear();
+  sim::sleep(1s);
+  for (int index = 0; index < 20; ++index)
+    EXPECT_FALSE(runs_locked(proxied, fmt::format("dead{}", index)));
+  sim::sleep(2s);
+  recover();
+  sim::sleep(2s);
+  for (int index = 0; index < 100; ++index) EXPECT_EQ(record(fmt::format("bad{}", index)), "");
 }
 
 /// The parameters are the number of keys and the duration of the node's stall in milliseconds.

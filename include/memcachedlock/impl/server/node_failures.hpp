@@ -48,9 +48,11 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
   [[nodiscard]] bool skips_acquire(const std::string& item, bool is_fail_open) noexcept;
   enum class Verdict { send, wait_for_probe, node_has_failed };
   /// Decides whether a background renewal or removal, which is useless after `needed_by`, may be
-  /// sent now.
+  /// sent now. Unless `should_retest` is set, a failed item is probed again only after another item
+  /// has recovered.
   [[nodiscard]] Verdict decide_background_request(const std::string& item,
-                                                  Clock::time_point needed_by) noexcept;
+                                                  Clock::time_point needed_by,
+                                                  bool should_retest = true) noexcept;
 
  private:
   class Probe;
@@ -72,6 +74,7 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
     std::unordered_map<std::size_t, ItemState> older MCL_GUARDED_BY(mutex);
     std::set<std::string> items_to_probe MCL_GUARDED_BY(mutex);
     std::string last_failed_item MCL_GUARDED_BY(mutex);
+    Clock::time_point last_recovery_at MCL_GUARDED_BY(mutex){};
     std::weak_ptr<Probe> probe MCL_GUARDED_BY(mutex);
   };
 
@@ -80,7 +83,7 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
   /// pause of this process or the proxy.
   [[nodiscard]] bool needs_confirmation(Clock::duration latency) const noexcept;
   /// Returns what is known about the item, and has it probed unless it is healthy.
-  ItemState look_up_and_probe(const std::string& item) noexcept;
+  ItemState look_up_and_probe(const std::string& item, bool should_retest = true) noexcept;
 
   const ServerAddress proxy_;
   const std::optional<TlsOptions> tls_;

@@ -121,10 +121,11 @@ bool NodeFailures::skips_acquire(const std::string& item, bool is_fail_open) noe
   return has_just_failed && (is_fail_open || is_node_hung);
 }
 
-NodeFailures::Verdict NodeFailures::decide_background_request(
-    const std::string& item, Clock::time_point needed_by) noexcept {
+NodeFailures::Verdict NodeFailures::decide_background_request(const std::string& item,
+                                                              Clock::time_point needed_by,
+                                                              bool should_retest) noexcept {
   if (!is_any_recent()) return Verdict::send;
-  const Health health = look_up_and_probe(item).health;
+  const Health health = look_up_and_probe(item, should_retest).health;
   if (health == Health::failed) return Verdict::node_has_failed;
   const bool is_too_late_to_probe =
       health == Health::unknown && needed_by < Clock::now() + operation_timeout_;
@@ -132,7 +133,8 @@ NodeFailures::Verdict NodeFailures::decide_background_request(
                                                            : Verdict::wait_for_probe;
 }
 
-NodeFailures::ItemState NodeFailures::look_up_and_probe(const std::string& item) noexcept try {
+NodeFailures::ItemState NodeFailures::look_up_and_probe(const std::string& item,
+                                                        bool should_retest) noexcept try {
   State& state = state_.get();
   const MutexLock lock(state.mutex);
   if (state.probe.expired()) {
@@ -143,9 +145,10 @@ NodeFailures::ItemState NodeFailures::look_up_and_probe(const std::string& item)
   }
 
   const ItemState found = state.find(item);
-  const bool is_up_to_date = found.health == Health::healthy ||
-                             (found.health == Health::failed &&
-                              Clock::now() < found.noted_at + failed_item_probe_interval);
+  const bool is_retest_due = (should_retest || found.noted_at < state.last_recovery_at) &&
+                             Clock::now() >= found.noted_at + failed_item_probe_interval;
+  const bool is_up_to_date =
+      found.health == Health::healthy || (found.health == Health::failed && !is_retest_due);
   if (!is_up_to_date && state.items_to_probe.size() < max_items_per_probe)
     state.items_to_probe.insert(item);
   return found;
@@ -195,6 +198,7 @@ void NodeFailures::note_failed_items(std::span<const std::string> items,
 void NodeFailures::note_healthy_item(const std::string& item) noexcept try {
   State& state = state_.get();
   const MutexLock lock(state.mutex);
+  if (state.find(item).health == Health::failed) state.last_recovery_at = Clock::now();
   state.set(item, Health::healthy);
 } catch (const std::bad_alloc&) {  // The item keeps its previous state.
 }
