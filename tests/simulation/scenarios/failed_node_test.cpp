@@ -450,6 +450,31 @@ TEST_F(BestEffortProxy, TheRemovalsForARecoveredNodeDoNotWaitForADeadOne) {
   for (int index = 0; index < 100; ++index) EXPECT_EQ(record(fmt::format("bad{}", index)), "");
 }
 
+TEST_F(BestEffortProxy, ContentionIsNotReportedAsAnUnresponsiveServer) {
+  const sim::Process holder([&] {
+    mcl::Lock lock(new_client(), "key", {.renew = true});
+    const std::lock_guard held(lock);
+    sim::sleep(1min);
+  });
+  sim::sleep(1s);
+  const auto proxied = proxy_client();
+  const std::jthread first_waiter(
+      [&] { EXPECT_TRUE(mcl::Lock(proxied, "key").try_lock_for(2min)); });
+  mcl::Lock lock(proxied, "key", {.max_wait = 70ms});
+  const auto expect_contention = [&] {
+    for (int round = 0; round < 50; ++round)
+      EXPECT_TRUE(contains(message_of<mcl::TimedOut>([&] { lock.lock(); }), "find the holder"));
+  };
+  sim::sleep(5s);
+  for (int round = 0; round < 3; ++round) {
+    EXPECT_THROW((void)mcl::Lock(proxied, "dead").try_lock(), mcl::Unavailable);
+    expect_contention();
+  }
+  sim::faults.latency = 24ms;  // A round trip takes 48 to 96 ms.
+  sim::sleep(5s);
+  for (int round = 0; round < 5; ++round) expect_contention();
+}
+
 /// The parameters are the number of keys and the duration of the node's stall in milliseconds.
 class StalledNode : public BestEffortProxy,
                     public testing::WithParamInterface<std::tuple<int, int>> {};

@@ -27,6 +27,19 @@ bool has_usable_quorum(const LockSpec& spec) {
   return usable_servers >= spec.quorum_size();
 }
 
+/// A call can time out behind another thread's request to a hung server, although nobody holds the
+/// lock.
+std::string timeout_advice(const RoundTripTimes& round_trips) {
+  constexpr std::chrono::milliseconds tolerated_jitter{50};
+  const auto delay = std::chrono::floor<std::chrono::milliseconds>(round_trips.unresponsive_for());
+  if (delay < round_trips.typical() + tolerated_jitter)
+    return "; increase max_wait, or find the holder with `memcachedlock inspect`";
+  return fmt::format(
+      ": the server has not responded for {} ms; check the network, and whether memcached is hung "
+      "or overloaded",
+      delay.count());
+}
+
 }  // namespace
 
 std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
@@ -73,7 +86,7 @@ void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
 
 void throw_timed_out(const RoutedLock& lock) {
   throw_if_blocked_by_restart_guard(lock);
-  std::string advice = "; increase max_wait, or find the holder with `memcachedlock inspect`";
+  std::string advice = timeout_advice(lock.server().round_trips());
   if (const auto own_lease = find_blocking_own_lease(*lock))
     advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));
   throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}", lock->key.text(),

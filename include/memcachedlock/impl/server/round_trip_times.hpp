@@ -31,10 +31,22 @@ class RoundTripTimes {
     return last_response_at_;
   }
 
+  /// Returns the age of the first request since the last response, or zero if there is none.
+  [[nodiscard]] Clock::duration unresponsive_for() const noexcept {
+    const auto since = unresponsive_since_.load(relaxed);
+    return since == Clock::time_point{} ? Clock::duration{} : Clock::now() - since;
+  }
+
+  void record_request(Clock::time_point began) noexcept {
+    if (unresponsive_since_.load(relaxed) == Clock::time_point{})
+      unresponsive_since_.store(began, relaxed);
+  }
+  void record_error_response() noexcept { unresponsive_since_.store({}, relaxed); }
   /// Records that a request sent at `began` has just completed. Only requests of foreground threads
   /// (see Server::is_foreground_thread()) update smoothed() and last_response_at().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
+    unresponsive_since_.store({}, relaxed);
     previous_duration_.store(last(), relaxed);
     last_duration_.store(now - began, relaxed);
     if (!is_foreground_thread) return;
@@ -52,6 +64,7 @@ class RoundTripTimes {
   static constexpr auto relaxed = std::memory_order_relaxed;
 
   std::atomic<Clock::time_point> last_response_at_{};
+  std::atomic<Clock::time_point> unresponsive_since_{};
   std::atomic<Clock::duration> last_duration_{};
   std::atomic<Clock::duration> previous_duration_{};
   std::atomic<Clock::duration> smoothed_duration_{};
