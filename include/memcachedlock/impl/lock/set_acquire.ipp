@@ -279,7 +279,10 @@ bool SetAcquire::are_acquired_leases_valid() const {
 /// Completes the acquire. LockOptions::at_least and max_hold are measured from the moment when all
 /// keys are held.
 std::optional<NextStep> SetAcquire::finish() {
-  if (key_states_.size() > 1 || phase_ == Phase::extend) {
+  // If two threads of an owner are granted a key together, the second reenters the first one's
+  // lease and then removes its own entry. The lease may expire during that request.
+  const bool is_reentered = hold_.keys[0].kind == KeyHold::Kind::reentered;
+  if (key_states_.size() > 1 || phase_ == Phase::extend || is_reentered) {
     if (!are_acquired_leases_valid()) return release_all_and_restart({});
     for (const KeyHold& key : hold_.keys) {
       if (key.kind != KeyHold::Kind::acquired) continue;
