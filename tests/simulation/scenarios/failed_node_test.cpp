@@ -271,6 +271,22 @@ TEST_F(BestEffortProxy, AnExitRemovesHealthyEntriesWithoutAProbe) {
   EXPECT_EQ(record("a") + record("good"), "");
 }
 
+TEST_F(BestEffortProxy, ADeadNodeDoesNotCancelTheRemovalsOfADestroyedClient) {
+  {
+    mcl::Lock lock(proxy_client(), "bad");
+    lock.lock();
+    lock.unlock();  // The first release of a process waits for its response.
+    lock.lock();
+    time_to_fail = 0s;
+    lock.unlock();
+  }
+  sim::sleep(1s);
+  EXPECT_NE(record("bad"), "");
+  recover();
+  sim::sleep(2s);
+  EXPECT_EQ(record("bad"), "");
+}
+
 TEST_F(BestEffortProxy, AnOldFailureRejectsNoFailClosedCall) {
   const auto proxied = proxy_client();
   time_to_fail = 400ms;
