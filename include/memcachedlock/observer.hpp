@@ -177,7 +177,7 @@ struct Event {
 /// threads. They can run concurrently, so they must be thread-safe, and they must not block.
 /// Exceptions that they throw are ignored. An observer must own the data that it uses, because a
 /// callback can still run shortly after the client and its locks have been destroyed. At process
-/// exit, background threads stop calling observers, although they keep renewing held locks.
+/// exit, background threads stop calling observers.
 ///
 /// A callback may use other locks. When it runs in a background thread, two restrictions apply:
 /// - It cannot wait for a lock. If the lock is held, lock() throws WouldDeadlock and try_lock_for()

@@ -122,9 +122,9 @@ inline renew() {
 }
 
 inline enter_inner_level() {
-  if :: owed = LEASE :: owed = 2 fi;
+  owed = LEASE;
 #ifndef NO_EXTEND
-  if :: lease < owed -> renew() :: else fi;
+  renew();
 #endif
   atomic {
     assert(lease >= owed && token > last_token);

@@ -383,7 +383,7 @@ TEST_F(BestEffortProxy, APauseOfTheProxyDoesNotMakeADeadNodeHung) {
     });
   }
   sim::sleep(2s);
-  for (const sim::Time pause : {70ms, 70ms, 300ms, 70ms, 300ms}) {
+  for (const sim::Time pause : {70ms, 70ms, 200ms, 70ms, 200ms}) {
     paused_until = sim::now() + pause;
     sim::sleep(1s);
   }
@@ -397,7 +397,8 @@ TEST_F(BestEffortProxy, AHungNodeIsDetectedBesideADeadOne) {
       EXPECT_FALSE(runs_locked(proxied, "dead"));
       sim::sleep(1s);
       time_to_fail = proxy_timeout;
-      const sim::Time detected_by = sim::now() + 3 * proxy_timeout + 100ms;
+      const sim::Time detected_by =
+          sim::now() + (proxy_timeout < 250ms ? 3 * proxy_timeout + 100ms : 1ms);
       for (int index = 0; index < 150; ++index, sim::sleep(20ms)) {
         const bool may_block = sim::now() < detected_by;
         const sim::Time latency = sim::time_of([&] {
@@ -464,6 +465,20 @@ TEST_F(BestEffortProxy, TheRemovalsForARecoveredNodeDoNotWaitForADeadOne) {
   recover();
   sim::sleep(2s);
   for (int index = 0; index < 100; ++index) EXPECT_EQ(record(fmt::format("bad{}", index)), "");
+}
+
+TEST_F(BestEffortProxy, AFailedReleaseIsRetestedAmongManyFailedAcquires) {
+  const auto proxied = proxy_client();
+  mcl::Lock lock(proxied, "bad");
+  lock.lock();
+  time_to_fail = 0s;
+  lock.unlock();
+  for (int index = 0; index < 1'000; ++index)
+    EXPECT_FALSE(runs_locked(proxied, fmt::format("dead{}", index)));
+  sim::sleep(2s);
+  recover();
+  sim::sleep(1500ms);
+  EXPECT_EQ(record("bad"), "");
 }
 
 TEST_F(BestEffortProxy, ContentionIsNotReportedAsAnUnresponsiveServer) {

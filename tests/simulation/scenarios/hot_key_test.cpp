@@ -185,29 +185,38 @@ TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyWithMaxPending) {
   EXPECT_FALSE(call());
 }
 
-// The first thread waits for another process, and the second one reuses the first thread's entry.
-TEST_P(HotKey, ANestedLockReentersAnUnconfirmedLeaseWithoutARequestAndKeepsItsTimeout) {
+TEST_P(HotKey, ANestedLockReentersAfterAWaitWithoutARequestAndKeepsItsTimeout) {
   const sim::Process holder([&] { locked({})(new_client(), [] { sim::sleep(100ms); }); });
-  for (const bool reuses_entry : {false, true}) {
-    sim::sleep(50ms);
-    sim::Time entered_at = sim::never;
-    const sim::Process frozen([&] {
-      const Client client = new_client();
-      const std::jthread earlier([&] {
-        if (reuses_entry) zlocked({.timeout = 1s})(client, [] { sim::sleep(20ms); });
-      });
-      sim::sleep(10ms);
-      zlocked({.timeout = 1s})(client, [&] {
-        mcl::RLock inner(client, "key", {.timeout = 300ms});
-        server.pause(100ms);
-        EXPECT_LT(sim::time_of([&] { inner.lock(); }), 1ms);
-        entered_at = sim::now();
-        sim::this_process::kill();
-      });
+  sim::sleep(50ms);
+  sim::Time entered_at = sim::never;
+  sim::Process([&] {
+    const Client client = new_client();
+    zlocked({.timeout = 1s})(client, [&] {
+      mcl::RLock inner(client, "key", {.timeout = 300ms});
+      server.pause(100ms);
+      EXPECT_LT(sim::time_of([&] { inner.lock(); }), 1ms);
+      entered_at = sim::now();
+      sim::this_process::kill();
     });
-    frozen.join();
-    locked({})(new_client(), [&] { EXPECT_GT(sim::now() - entered_at, 300ms); });
-  }
+  }).join();
+  locked({})(new_client(), [&] { EXPECT_GT(sim::now() - entered_at, 300ms); });
+}
+
+TEST_P(HotKey, ANestedLockDoesNotTrustAReusedEntry) {
+  const Client client = new_client();
+  locked({})(client, [] {});
+  const std::jthread earlier([&] { zlocked({.timeout = 1s})(client, [] { sim::sleep(30ms); }); });
+  const sim::Process rival([&] {
+    sim::sleep(15ms);
+    (void)server.ask("delete memcachedlock:key");
+    locked({})(new_client(), [] { sim::sleep(1s); });
+  });
+  sim::sleep(5ms);
+  const auto call = [&] {
+    zlocked({.timeout = 1s})(
+        client, [&] { EXPECT_FALSE(mcl::RLock(client, "key", {.timeout = 300ms}).try_lock()); });
+  };
+  EXPECT_LT(sim::time_of(call), 100ms);
 }
 
 TEST_P(HotKey, AVisibleLeaseSurvivesAStallRightAfterItsGrant) {

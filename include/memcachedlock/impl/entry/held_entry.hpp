@@ -48,6 +48,7 @@ struct Granted {
   /// confirmed the grant in memcached.
   std::chrono::milliseconds lease{0};
   bool confirmed = true;
+  bool is_entry_reused = false;  ///< another thread has passed its entry on without a request
   Cohort cohort = {};
   bool needs_no_other_server = true;  ///< the lock need not be held at another server
   /// The number of writes to the entry that got no response and may still take effect.

@@ -26,7 +26,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock, granted.lease),
+    : KeyLease(granted.lock, granted.lease, granted.is_entry_reused),
       cohort_(granted.cohort),
       entries_(*this, std::move(granted)) {}
 

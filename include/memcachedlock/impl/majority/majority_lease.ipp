@@ -107,7 +107,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
 };
 
 MajorityLease::MajorityLease(const RoutedLock& lock, Replicas replicas)
-    : KeyLease(lock, lock->options.timeout), replicas_(std::move(replicas)) {
+    : KeyLease(lock, lock->options.timeout, /*is_entry_reused=*/false),
+      replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_replica_held(replicas_[rank]))
       fencing_tokens_[rank] = replicas_[rank]->single_fencing_token();

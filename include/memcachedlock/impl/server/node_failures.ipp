@@ -33,6 +33,9 @@ class NodeFailures::Probe final : public Scheduler::Task {
  public:
   explicit Probe(std::weak_ptr<NodeFailures> owner) : owner_(std::move(owner)) {}
 
+  /// Renewals wait for the probe.
+  [[nodiscard]] bool protects_lease() const noexcept override { return true; }
+
   std::optional<Scheduler::Times> run(milliseconds /*time_limit*/) override {
     const auto owner = owner_.lock();
     if (!owner) return std::nullopt;
@@ -164,7 +167,10 @@ bool NodeFailures::is_slow(Clock::duration latency) const noexcept {
 }
 
 bool NodeFailures::needs_confirmation(Clock::duration latency) const noexcept {
-  return is_slow(latency) && Clock::now() - latency < fails_fast_until_.load();
+  // The limit lies between the pauses under a CPU quota and the recommended timeout of a proxy.
+  constexpr milliseconds max_pause{250};
+  return is_slow(latency) && latency < max_pause &&
+         Clock::now() - latency < fails_fast_until_.load();
 }
 
 void NodeFailures::note_failure(Clock::duration latency) noexcept {

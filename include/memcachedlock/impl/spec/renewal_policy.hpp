@@ -39,7 +39,8 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
 class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
-  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length);
+  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length,
+                bool is_entry_reused);
 
   /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
@@ -120,6 +121,7 @@ class RenewalPolicy {
   [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockSpec& spec_;
+  const bool is_entry_reused_;
   const Clock::time_point acquired_at_ = Clock::now();
   // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
   // be sequentially consistent, because give_up_if_unexposed() relies on their order when it

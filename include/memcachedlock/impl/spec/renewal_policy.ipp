@@ -37,8 +37,10 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
           .is_provisional = true};
 }
 
-RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
+                             bool is_entry_reused)
     : spec_(spec),
+      is_entry_reused_(is_entry_reused),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
       current_length_(granted_length),
@@ -65,7 +67,8 @@ bool RenewalPolicy::is_entry_reusable() const {
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.relies_on_lease) return false;
-  if (is_provisional()) return true;
+  // A reused entry may have been broken or evicted before this call began.
+  if (is_provisional() || (is_unexposed() && is_entry_reused_)) return true;
   // With `max_pending`, a nested lock gets a full lease whether or not the entry was reused.
   if (spec_.options.max_pending > 0 && is_entry_reusable()) return true;
 
