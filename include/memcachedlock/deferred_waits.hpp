@@ -40,6 +40,7 @@ class MEMCACHEDLOCK_EXPORT DeferredWaits {
 
  private:
   friend void detail::note_last_attempt(DeferredWaits& waits);
+  friend bool detail::was_restarted_by_wait(const DeferredWaits& waits);
   friend void detail::note_retry(DeferredWaits& waits);
 
   std::shared_ptr<detail::OuterAttempt> attempt_;

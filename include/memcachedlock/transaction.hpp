@@ -152,8 +152,8 @@ auto watch_transaction(const Call& call, const OnConflict& on_conflict)
 ///
 /// Use it around functions that are wrapped by with_zlock() with Transaction::outside. If such a
 /// function had to wait for its lock, the lock is reserved for the next attempt. Each retry uses a
-/// new transaction and follows a short backoff. Locks may be acquired in any order (see
-/// DeferredWaits).
+/// new transaction, and follows a short backoff unless a wait for a lock caused it. Locks may be
+/// acquired in any order (see DeferredWaits).
 ///
 /// If an exception is not a conflict, or the last attempt conflicts, the transaction is aborted and
 /// the exception propagates. A lock for which that attempt had to wait stays reserved, so that the
@@ -189,7 +189,8 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
       });
     } catch (const detail::Retry&) {  // Continue with the next attempt.
     }
-    std::this_thread::sleep_for(detail::retry_pause(attempt));
+    if (!detail::was_restarted_by_wait(waits))
+      std::this_thread::sleep_for(detail::retry_pause(attempt));
     detail::note_retry(waits);
     waits.wait();
   }

@@ -36,6 +36,8 @@ enum class OuterWait {
 MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 /// Returns whether note_last_attempt() was called for this thread's innermost DeferredWaits.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
+/// Returns whether a call has ended the current attempt because it had to wait for its lock.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool was_restarted_by_wait(const DeferredWaits& waits);
 /// Records that the next attempt is a retry of the same transaction.
 MEMCACHEDLOCK_EXPORT void note_retry(DeferredWaits& waits);
 /// Records that the transaction's current attempt has acquired the keys of `held`, so that

@@ -158,6 +158,11 @@ void note_last_attempt(DeferredWaits& waits) {
 
 void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->will_be_retried = true; }
 
+bool was_restarted_by_wait(const DeferredWaits& waits) {
+  const auto state = waits.attempt_->state.lock();
+  return state->has_reserved_lock_for_retry || state->deferred_wait;
+}
+
 bool is_last_outer_attempt() {
   const auto attempts = outer_attempts_of_this_thread();
   if (attempts.empty()) return false;
