@@ -44,8 +44,9 @@ class LockRef;
 /// with std::lock_guard, std::unique_lock and std::shared_lock. Threads may share a set, which has
 /// the same states as a BasicLock. The observer receives events for each key.
 ///
-/// Up to 32 uncontended keys on the same server are acquired in one round trip. With
-/// LockOptions::majority, the keys are acquired one at a time. See `guide/lock-modes.md`.
+/// Up to 256 uncontended keys on the same server, or about 50 of the longest keys, are acquired in
+/// one round trip. With LockOptions::majority, the keys are acquired one at a time. See
+/// `guide/lock-modes.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
   /// The maximum number of keys in a set.

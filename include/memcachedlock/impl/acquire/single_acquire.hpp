@@ -26,6 +26,9 @@ class SingleAcquire final : public KeyAcquire {
   void abandon() noexcept override;
   [[nodiscard]] Server& server() const override { return joint_acquire_.server(); }
 
+  /// Returns whether other threads of this process are ahead of this acquire, which has not
+  /// started.
+  [[nodiscard]] bool must_wait_for_local_threads() const;
   /// Lets a multi-key lock send the first requests for all its keys in one round trip
   /// (prefetch_locks()). Returns the Contender that builds this key's request, or null if the
   /// key must not be included. The first step of this acquire then handles the response.
@@ -78,6 +81,8 @@ class SingleAcquire final : public KeyAcquire {
   /// other threads or processes use the same owner. Once that owner got the lock, this acquire
   /// should reenter it, but would be stuck behind threads that are waiting for the owner's release.
   [[nodiscard]] bool uses_local_queue() const;
+  /// Returns whether the owner already has a lease on this key, which may have been lost.
+  [[nodiscard]] bool is_nested() const;
   /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
   /// instead of sending a request.
   [[nodiscard]] bool join_local_queue_if_contended();
@@ -114,6 +119,8 @@ class SingleAcquire final : public KeyAcquire {
   bool has_sent_request_ = false;
   // The error of the last attempt, while the acquire is retrying through an outage.
   std::exception_ptr outage_error_;
+  // How many waiting threads may follow this one, once it has got the lock.
+  std::size_t free_slots_ = 0;
   // When to poll memcached next. Unused while the acquire is in the local queue, which keeps its
   // own poll time.
   Clock::time_point poll_at_{};

@@ -6,9 +6,9 @@
 // handle_result(), which creates the lease.
 //
 // If the key is held, the thread joins the local queue, in which the threads of one process line
-// up. Only the thread at the front joins the queue in memcached and polls. A reader further back
-// may send one request after a reader ahead of it has acquired the lock. A holder in this process
-// may also hand the lock directly to the thread at the front.
+// up. Only the thread at the front joins the queue in memcached and polls. A thread further back
+// may send one request if a thread ahead of it has acquired the lock and left room for it. A holder
+// in this process may also hand the lock directly to the thread at the front.
 #include "single_acquire.hpp"
 
 #include <algorithm>
@@ -42,6 +42,16 @@ bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (wait.has_deadline_passed()) return false;
   return spec.stats.contended() ||
          (spec.capacity == exclusive && spec.stats.has_request_in_flight());
+}
+
+/// Returns how many more threads should request the lock at once. Other processes see the same free
+/// slots, and a thread that finds none needs a request to withdraw, so half are left to them.
+std::size_t slots_left_for_this_process(const Record& record, Capacity capacity) {
+  if (record.entries.size() >= capacity) return 0;
+  const std::size_t free_slots = capacity - record.entries.size();
+  const bool is_only_process =
+      std::ranges::all_of(record.entries, belongs_to_this_process, &Entry::acquisition_id);
+  return is_only_process ? free_slots : free_slots / 2;
 }
 
 /// Creates the lease for a lock that was granted at one or two servers. Starts background renewal
@@ -192,7 +202,7 @@ SingleAcquire::NextAction SingleAcquire::attempt(HandedOffLock* handed_off) {
 SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
   // other threads of its process. Both checks are skipped if a multi-key lock has already sent this
-  // key's request, because contender_to_prefetch() has already checked both conditions.
+  // key's request, because SetAcquire::prefetch() has already checked both conditions.
   if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
@@ -230,6 +240,7 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) 
 
 SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& result) {
   if (auto* const acquired = std::get_if<JointAcquire::Acquired>(&result)) {
+    free_slots_ = slots_left_for_this_process(acquired->first.record, spec().capacity);
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
     report_recovery(routed_lock());
     warn_if_server_evicts(routed_lock());
@@ -262,6 +273,10 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
 bool SingleAcquire::uses_local_queue() const {
   return wait().mode != WaitMode::no_wait && !spec().has_shared_owner() &&
          queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+}
+
+bool SingleAcquire::is_nested() const {
+  return spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
 }
 
 bool SingleAcquire::join_local_queue_if_contended() {
@@ -317,14 +332,13 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   // A nested acquire (one whose owner already holds this key) must extend the owner's outer leases
   // so that they do not expire during the wait. The acquire still counts as nested after the outer
   // lease on this key has been yielded, because that lease stays in the ReentryTable.
-  const bool is_nested = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
   const bool will_wait = blocked_by_guard.is_restart_pause || !wait().has_deadline_passed();
   poll_at_ = blocked_by_guard.until;
-  if (is_nested && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
+  if (is_nested() && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
   // Only an acquire whose owner already holds this key may replace an outer lease that expires
   // during the guard. Waiting for the guard of another key does not keep the outer leases alive
   // beyond their `timeout`, and locking them again could deadlock with a row lock in the database.
-  if (is_nested) wait().has_waited_for_server = true;
+  if (is_nested()) wait().has_waited_for_server = true;
   set_blocked_until(poll_at_);
 
   // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
@@ -457,7 +471,7 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
       queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
   auto entries_to_remove = waiter_->dequeue(
       next_thread_inherits_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
-      result().is_locked() ? Outcome::acquired : Outcome::gave_up);
+      result().is_locked() ? Outcome::acquired : Outcome::gave_up, free_slots_);
   waiter_.reset();
 
   if (entries_to_remove.unused_handed_off_lock)
@@ -468,13 +482,16 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
 
 // Prefetching: a multi-key lock sends the first requests for all of its keys in one round trip
 
+bool SingleAcquire::must_wait_for_local_threads() const {
+  return uses_local_queue() && LocalQueue::has(spec()) && !is_nested();
+}
+
 Contender* SingleAcquire::contender_to_prefetch() {
-  if (spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
+  if (is_nested()) return nullptr;
   // The batched request uses memcached's `add` command, which fails if the lock's item exists.
   // Leave this key out if the process recently saw the lock held with room for more holders,
   // because the item probably still exists. The acquire then sends its own `append` instead.
   if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
-  if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
   return &joint_acquire_.contender();
 }
 

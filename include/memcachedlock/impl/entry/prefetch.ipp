@@ -13,6 +13,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
+const Key& contender_key(const Contender* contender) { return contender->entry().lock()->key; }
+
 /// Returns the exception that is being handled. A library Error is recreated to name `key`, because
 /// the request that failed was shared by several keys.
 std::exception_ptr current_exception_for_key(const Key& key) noexcept try {
@@ -56,6 +58,29 @@ void replace_released_entries(Server& server, std::span<Contender* const> conten
   send_first_requests(server, senders, requests);
 }
 
+void release_in_one_request(Server& server, std::span<Contender* const> contenders) {
+  std::vector<PendingEntry*> holders;
+  std::vector<Server::Write> requests;
+  for (Contender* contender : contenders) {
+    PendingEntry& entry = contender->entry();
+    if (!entry.has_prefetched_response() || !entry.prefetched_snapshot().matches_sent_value)
+      continue;
+    holders.push_back(&entry);
+    requests.push_back({.key = &entry.lock()->key,
+                        .command = Server::Command::remove,
+                        .cas = entry.prefetched_snapshot().lock->cas});
+  }
+  if (requests.empty()) return;
+
+  const std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
+  for (std::size_t i = 0; i < holders.size(); ++i) {
+    const auto record = parse_record(snapshots[i].lock);
+    if (record && record->includes(holders[i]->id())) continue;
+    holders[i]->forget();
+    LocalQueue::wake(*holders[i]->lock());
+  }
+}
+
 void prefetch_in_one_request(Server& server, std::span<Contender* const> contenders) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
@@ -86,43 +111,30 @@ void prefetch_in_one_request(Server& server, std::span<Contender* const> contend
 
 bool prefetch_locks(Server& server, std::span<Contender* const> contenders) noexcept {
   bool did_all_requests_succeed = true;
-  for_each_chunk(contenders, Server::max_locks_per_request, [&](std::span<Contender* const> chunk) {
-    try {
-      if (!server.node_failures().is_any_recent()) prefetch_in_one_request(server, chunk);
-    } catch (const NodeUnavailable&) {
-      // The error does not say which keys are affected, so each contender starts over by itself.
-      for (Contender* contender : chunk) contender->entry().dequeue_async();
-    } catch (...) {
-      did_all_requests_succeed = false;
-      for (Contender* contender : chunk)
-        contender->entry().note_prefetch_failed(
-            current_exception_for_key(contender->entry().lock()->key));
-    }
-  });
+  for_each_chunk(contenders, Server::batch_size(contenders, contender_key),
+                 [&](std::span<Contender* const> chunk) {
+                   try {
+                     if (!server.node_failures().is_any_recent())
+                       prefetch_in_one_request(server, chunk);
+                   } catch (const NodeUnavailable&) {
+                     // The error does not say which keys are affected, so each contender starts
+                     // over by itself.
+                     for (Contender* contender : chunk) contender->entry().dequeue_async();
+                   } catch (...) {
+                     did_all_requests_succeed = false;
+                     for (Contender* contender : chunk)
+                       contender->entry().note_prefetch_failed(
+                           current_exception_for_key(contender_key(contender)));
+                   }
+                 });
   return did_all_requests_succeed;
 }
 
 void release_prefetched_locks(Server& server, std::span<Contender* const> contenders) noexcept {
   try {
-    std::vector<Contender*> sole_holders;
-    std::vector<Server::Write> requests;
-    for (Contender* contender : contenders) {
-      if (!contender->entry().has_prefetched_response() ||
-          !contender->entry().prefetched_snapshot().matches_sent_value)
-        continue;
-      sole_holders.push_back(contender);
-      requests.push_back({.key = &contender->entry().lock()->key,
-                          .command = Server::Command::remove,
-                          .cas = contender->entry().prefetched_snapshot().lock->cas});
-    }
-    std::vector<Snapshot> snapshots;
-    if (!requests.empty()) snapshots = server.write_and_read_all(requests);
-    for (std::size_t i = 0; i < sole_holders.size(); ++i) {
-      const auto record = parse_record(snapshots[i].lock);
-      if (record && record->includes(sole_holders[i]->entry().id())) continue;
-      sole_holders[i]->entry().forget();
-      LocalQueue::wake(*sole_holders[i]->entry().lock());
-    }
+    for_each_chunk(
+        contenders, Server::batch_size(contenders, contender_key),
+        [&](std::span<Contender* const> chunk) { release_in_one_request(server, chunk); });
   } catch (const std::exception&) {  // dequeue_async() below removes the remaining entries
   }
   for (Contender* contender : contenders) contender->entry().dequeue_async();

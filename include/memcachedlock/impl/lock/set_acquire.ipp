@@ -17,16 +17,27 @@ namespace {
 /// Returns whether so much of this key's lease has elapsed that it no longer counts as a full
 /// lease, even after allowing for a few round trips. That happens if the acquire got this key and
 /// then waited for another key, or for the same key on a second server (for a majority lock, or
-/// during a server list change). Always returns false for a fail-open lock, which does not
-/// guarantee a full lease.
+/// during a server list change).
 bool is_lease_partly_used(const KeyHold& key) {
-  if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
   return lease_length - key.lease->remaining() >
          std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
                                    lease_length / 2);
+}
+
+/// Only a fail-closed lock guarantees a full lease.
+bool lacks_guaranteed_lease(const KeyHold& key) {
+  return key.kind == KeyHold::Kind::acquired && !key.lease->spec().is_fail_open() &&
+         is_lease_partly_used(key);
+}
+
+/// A set's wait does not count against any of its leases. A reentered lease may be shorter than the
+/// set's `timeout`, whereas a new provisional lease is renewed in the background anyway.
+bool needs_extension_after_wait(const KeyHold& key) {
+  if (key.kind != KeyHold::Kind::acquired) return key.is_locked();
+  return !key.lease->renewal_policy().is_provisional() && is_lease_partly_used(key);
 }
 
 }  // namespace
@@ -105,10 +116,11 @@ std::optional<NextStep> SetAcquire::begin_next_key() {
 /// fail-closed lock is promised a lease of the full `timeout`, but the keys that were acquired
 /// first have used up part of theirs during the wait (PROTOCOL.md, "Rules of leases").
 bool SetAcquire::needs_extension_before_return() const {
-  if (has_waited_for_any_key_ && key_states_.size() > 1) return true;
+  if (has_waited_for_any_key_ && key_states_.size() > 1)
+    return std::ranges::any_of(hold_.keys, needs_extension_after_wait);
   const bool lease_may_be_partly_used =
       has_waited_for_any_key_ || key_states_.size() > 1 || keys_.first().is_majority();
-  return lease_may_be_partly_used && std::ranges::any_of(hold_.keys, is_lease_partly_used);
+  return lease_may_be_partly_used && std::ranges::any_of(hold_.keys, lacks_guaranteed_lease);
 }
 
 void SetAcquire::begin_key_acquire(std::size_t key_index) {
@@ -128,7 +140,10 @@ std::optional<NextStep> SetAcquire::prefetch() {
   if (prefetch_batches_.empty()) {
     for (KeyAcquireState& key_state : std::span(key_states_).subspan(current_key_index_)) {
       auto* const acquire = std::get_if<SingleAcquire>(&key_state.acquire_storage);
-      Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
+      if (acquire == nullptr) continue;
+      // The later keys would have to be released again before the wait for this one.
+      if (acquire->must_wait_for_local_threads()) break;
+      Contender* const contender = acquire->contender_to_prefetch();
       if (contender != nullptr) group_of(acquire->server(), prefetch_batches_).push_back(contender);
     }
   }
@@ -255,7 +270,7 @@ std::optional<NextStep> SetAcquire::step_extension() {
   try {
     (void)extension_->finish();
   } catch (const Error&) {  // The leases keep their previous expiry.
-    has_partly_used_lease = std::ranges::any_of(hold_.keys, is_lease_partly_used);
+    has_partly_used_lease = std::ranges::any_of(hold_.keys, lacks_guaranteed_lease);
   }
   extension_.reset();
   if (!are_acquired_leases_valid()) return release_all_and_restart({});
@@ -343,8 +358,7 @@ Server* SetAcquire::release_prefetched(std::size_t key_index, Server& target_ser
     }
   }
   const NoCancellation no_cancellation;
-  for_each_chunk(granted_contenders, Server::max_locks_per_request,
-                 [&](const auto part) { release_prefetched_locks(target_server, part); });
+  release_prefetched_locks(target_server, granted_contenders);
   return next_server;
 } catch (const std::bad_alloc&) {
   // Out of memory. The destructor of each key's acquire releases its key in the background instead.

@@ -1,7 +1,8 @@
 // The local queue of a lock is the FIFO queue of this process's threads that are waiting for it.
-// Only the first waiter, or consecutive readers at the front, send requests. A holder hands the
-// lock directly to the first waiter without releasing it in between. This is lock cohorting: Dice,
-// Marathe, Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
+// Only the first waiter, or the leading waiters that can hold the lock together, send requests. A
+// holder hands the lock directly to the first waiter without releasing it in between. This is lock
+// cohorting: Dice, Marathe, Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks",
+// PPoPP 2012.
 //
 // The first waiter represents the process in the queue in memcached, where its place is called a
 // queue entry. It does not join that queue while a thread of this process holds the lock. Every
@@ -49,10 +50,10 @@ class LocalQueue {
   static std::shared_ptr<LocalQueue> find(const LockSpec& spec);
   /// Wakes the waiters whose sleep should have ended.
   void wake_overdue_waiters(Clock::time_point now) MCL_REQUIRES(mutex_);
-  /// Lets all readers ahead of the first writer send their requests concurrently. If they went one
-  /// at a time, each would take a round trip, and new readers could arrive faster than the queue
-  /// drains.
-  void wake_leading_readers() MCL_REQUIRES(mutex_);
+  /// Lets up to `count` leading waiters with this capacity send their requests concurrently. If
+  /// they went one at a time, each would take a round trip, and new ones could arrive faster than
+  /// the queue drains.
+  void wake_leading_waiters(Capacity capacity, std::size_t count) MCL_REQUIRES(mutex_);
 
   Mutex mutex_{Mutex::list};
   std::list<std::shared_ptr<Node>> waiters_ MCL_GUARDED_BY(mutex_);
@@ -113,8 +114,10 @@ class LocalQueue::Waiter {
   /// because it expects the lock to be handed to it directly.
   enum class Outcome { acquired, gave_up };
   /// Leaves the queue, and passes `queue_entry` to the next waiter if that waiter can use it.
+  /// `free_slots` is the number of further holders for which the acquired lock has room.
   /// Idempotent.
-  [[nodiscard]] EntriesToRemove dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome);
+  [[nodiscard]] EntriesToRemove dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome,
+                                        std::size_t free_slots = 0);
 
  private:
   /// Returns the time until which the waiter should keep sleeping, or nullopt if the sleep is over.

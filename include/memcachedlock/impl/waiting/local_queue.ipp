@@ -68,9 +68,9 @@ struct LocalQueue::Node {
   // Whether the waiter has also joined the queue in memcached. Constant while the waiter sleeps.
   bool is_queued_in_memcached = false;
 
-  // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
-  // is not at the front.
-  bool may_poll_as_leading_reader = false;
+  // Set when a waiter ahead has acquired the lock and left room, which allows this one one request
+  // even if it is not at the front.
+  bool may_poll_out_of_turn = false;
 
   void notify() const noexcept {
     try {
@@ -115,8 +115,8 @@ void LocalQueue::wake(const LockSpec& spec) {
 
 void LocalQueue::wake_overdue_waiters(Clock::time_point now) {
   for (const std::shared_ptr<Node>& node : waiters_) {
-    const bool may_poll = node->may_poll_as_leading_reader ||
-                          (node == waiters_.front() && now >= first_waiter_poll_at_);
+    const bool may_poll =
+        node->may_poll_out_of_turn || (node == waiters_.front() && now >= first_waiter_poll_at_);
     const bool is_sleep_over = may_poll || (node->limit && now >= *node->limit);
     if (node->state == Node::State::lock_delivered ||
         (node->state == Node::State::asleep && is_sleep_over))
@@ -124,10 +124,10 @@ void LocalQueue::wake_overdue_waiters(Clock::time_point now) {
   }
 }
 
-void LocalQueue::wake_leading_readers() {
+void LocalQueue::wake_leading_waiters(Capacity capacity, std::size_t count) {
   for (const std::shared_ptr<Node>& node : waiters_) {
-    if (node->lock_request.lock->capacity != unlimited) return;
-    if (!std::exchange(node->may_poll_as_leading_reader, true)) node->notify();
+    if (node->lock_request.lock->capacity != capacity || count-- == 0) return;
+    if (!std::exchange(node->may_poll_out_of_turn, true)) node->notify();
   }
 }
 
@@ -150,7 +150,7 @@ LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
 LocalQueue::Waiter::~Waiter() { (void)dequeue(std::nullopt, Outcome::gave_up); }
 
 LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
-    std::optional<QueueEntry> queue_entry, Outcome outcome) {
+    std::optional<QueueEntry> queue_entry, Outcome outcome, std::size_t free_slots) {
   if (is_dequeued_) return {};
   is_dequeued_ = true;
   if (process_generation_ != process_generation()) return {};
@@ -201,6 +201,7 @@ LocalQueue::Waiter::EntriesToRemove LocalQueue::Waiter::dequeue(
       queue_->first_waiter_poll_at_ = std::min(queue_->first_waiter_poll_at_, Clock::now());
     next.notify();
   } else {
+    if (is_at_front_) queue_->wake_leading_waiters(spec->capacity, free_slots);
     schedule_next_waiter_poll(next);
   }
   return entries_to_remove;
@@ -212,7 +213,6 @@ void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
   // The next waiter does not have to wait for a handoff if it can reenter or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
   const Capacity capacity = node_->lock_request.lock->capacity;
-  if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();
   const bool next_can_share_lock =
       capacity != exclusive && next.lock_request.lock->capacity == capacity;
   if (next_can_share_lock ||
@@ -232,10 +232,9 @@ bool LocalQueue::Waiter::is_first() const { return queue_->waiters_.front() == n
 bool LocalQueue::Waiter::may_poll() {
   assert(!is_dequeued_);
   const MutexLock lock(queue_->mutex_);
-  const bool may_poll_as_leading_reader = std::exchange(node_->may_poll_as_leading_reader, false);
+  const bool may_poll_out_of_turn = std::exchange(node_->may_poll_out_of_turn, false);
   is_at_front_ = is_first();
-  if (!may_poll_as_leading_reader &&
-      (!is_at_front_ || Clock::now() < queue_->first_waiter_poll_at_))
+  if (!may_poll_out_of_turn && (!is_at_front_ || Clock::now() < queue_->first_waiter_poll_at_))
     return false;
   wake_count_at_last_poll_ = queue_->wake_count_;
   return true;
@@ -262,7 +261,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep&
   const auto now = Clock::now();
   if (node_->state == Node::State::claimed) return now + max_sleep;
   if (sleep.should_end_now || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
-  if (node_->may_poll_as_leading_reader || (is_first() && now >= queue_->first_waiter_poll_at_))
+  if (node_->may_poll_out_of_turn || (is_first() && now >= queue_->first_waiter_poll_at_))
     return std::nullopt;
   Clock::time_point until = now + indefinite_sleep;
   if (is_first()) until = std::min(until, queue_->first_waiter_poll_at_);
