@@ -227,7 +227,8 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   ///
   /// Stop callbacks run on one of the library's threads and must return quickly. Because the lock
   /// object shows each thread only its own acquisition, a callback cannot use it. Use a copy of
-  /// lease() instead.
+  /// lease() instead. A callback can run until it is destroyed, even while exit() is destroying
+  /// static objects.
   [[nodiscard]] std::stop_token lost() const;
   /// Returns the unmodified key. The reference is valid until the object is moved, assigned to or
   /// destroyed.

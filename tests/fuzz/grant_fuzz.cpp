@@ -16,6 +16,10 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   if (holder && (!holder->starts_with(process) || WaiterArrivedMessage::encode(*holder) != text)) {
     std::abort();
   }
+  const auto waiter = ReleaseHintMessage::decode(text, process);
+  if (waiter && (!waiter->starts_with(process) || ReleaseHintMessage::encode(*waiter) != text)) {
+    std::abort();
+  }
   const auto message = GrantMessage::decode(text, process);
   if (!message) return 0;
   if (!message->acquisition_id.starts_with(process) || size > GrantMessage::max_size) std::abort();

@@ -17,6 +17,7 @@
  * keep trying hold at last, with every message lost, and deaths.
  *
  * GHOSTS_GO: a waiter has an END too, renews it by `=`, and is removed by `!` when END has passed.
+ *   It may do so at any time, which covers every confirmation that a release hint can trigger.
  * LATE_REFRESH: extends GHOSTS_GO. A waiter's `=` may be unacknowledged and arrive at any later time,
  * regardless of FAULTS, and an unconfirmed holder is also removed at its END. The search asserts that
  * no entry is removed within its lease, which takes one acquisition fewer to violate than exclusion.
@@ -30,6 +31,7 @@
  *   BEYOND_END     a short lease outlasts the END of the wait (LATE_REFRESH)
  *   UNACKED_POLL   a polling waiter starts unconfirmed after an unacknowledged `=` (LATE_REFRESH)
  *   UNACKED_NOTICE a notified waiter does the same (LATE_REFRESH)
+ *   EARLY_CONFIRM  a waiter takes a `=` that overtook the release for a confirmation (GHOSTS_GO)
  *   ANY_END        a waiter takes its `=` for a confirmation without checking END (LATE_REFRESH)
  *   FORGET_COUNT   a rewriting sets COUNT to 0
  *   ALL_PLUS       a rewriting makes `+` of all
@@ -662,7 +664,11 @@ wait:
        :: mine == 2 && mine_sure && OPEN -> /* it was a confirmation */
           n = READ_BACK(LEFT(LEASE, elapsed[i]));
           holds(n, cas)
+#ifdef EARLY_CONFIRM
+       :: mine == 2 && !mine_sure && OPEN -> holds(LEFT(LEASE, elapsed[i]), cas)
+#else
        :: mine == 2 && !mine_sure && OPEN -> let_in(USED(elapsed[i]), cas)
+#endif
        :: else -> skip
        fi
      };

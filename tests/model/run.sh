@@ -97,6 +97,8 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect_long right "log: a restart" -DRESTARTS
   expect_long right "log: waiters have an END too" -DGHOSTS_GO
   expect right "log: a waiter's refresh arrives late" $late -DONE_WAITER
+  expect right "log: a hinted waiter confirms early" -DGHOSTS_GO -DFAULTS=0
+  expect wrong "log: EARLY_CONFIRM" -DEARLY_CONFIRM -DGHOSTS_GO $twice -DREWRITES=0
   expect_long right "log: late refreshes, 2 full clients" $late
   expect right "log: the silent are left out" -DSILENT -DFAULTS=0
   expect right "log: everybody gets in" -DLIVE -DFAULTS=1 $small -DLEASE=3 -DGRACE=2

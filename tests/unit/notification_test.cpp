@@ -59,5 +59,18 @@ TEST(QueueMessages, AreReadByTheirReceiverAlone) {
   EXPECT_FALSE(GrantMessage::decode(text, process));
 }
 
+TEST(ReleaseHint, IsAcceptedOnlyIntactAndIsNoOtherMessage) {
+  const std::string id = process + ".0";
+  const std::string text = ReleaseHintMessage::encode(id);
+  EXPECT_EQ(text, "mcl-next1 " + id);
+  EXPECT_EQ(ReleaseHintMessage::decode(text, process), id);
+  EXPECT_FALSE(GrantMessage::decode(text, process));
+  EXPECT_FALSE(WaiterArrivedMessage::decode(text, process));
+  for (std::size_t index = 0; index < text.find('.'); ++index) {
+    EXPECT_FALSE(ReleaseHintMessage::decode(std::string(text).replace(index, 1, "?"), process));
+    EXPECT_FALSE(ReleaseHintMessage::decode(text.substr(0, index), process));
+  }
+}
+
 }  // namespace
 }  // namespace memcachedlock::detail

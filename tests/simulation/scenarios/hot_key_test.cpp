@@ -146,7 +146,9 @@ TEST_P(HotKey, PassesBetweenProcessesInFewRoundTrips) {
     const RoundTrips expected = options.best_effort ? kind.best_effort : kind.by_default;
     const RoundTrips measured = measure(server.address(), options, kind.call);
     EXPECT_EQ(measured.to_release, expected.to_release) << kind.name;
-    EXPECT_EQ(measured.after_grant, expected.after_grant) << kind.name;
+    // A successor that was woken by a hint learns of its grant from its confirmation.
+    const bool is_hinted = options.notify && kind.name != std::string_view("semaphore");
+    EXPECT_EQ(measured.after_grant, is_hinted ? 0 : expected.after_grant) << kind.name;
   }
 }
 
@@ -280,7 +282,7 @@ TEST_F(HotMajorityKey, PassesBetweenProcessesInOneRoundTripPerReplica) {
   for (const bool notify : {false, true}) {
     const RoundTrips measured = measure(list, {.notify = notify}, use_object<mcl::MajorityLock>);
     EXPECT_LE(measured.to_release, 2);
-    EXPECT_EQ(measured.after_grant, 2);
+    EXPECT_EQ(measured.after_grant, notify ? 1 : 2);
   }
 }
 

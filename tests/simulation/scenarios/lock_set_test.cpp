@@ -74,10 +74,10 @@ TEST_F(Sets, ManyKeysCostFewRoundTrips) {
   mcl::LockSet set(client, numbered_keys(320));
   const int before = recorder->round_trips();
   set.lock();
-  EXPECT_EQ(recorder->round_trips() - before, 10) << "32 keys in each";
+  EXPECT_EQ(recorder->round_trips() - before, 2) << "up to 256 keys in each";
   const int held = recorder->round_trips();
   EXPECT_EQ(set.release(), mcl::Release::released);
-  EXPECT_EQ(recorder->round_trips() - held, 20) << "read, then deleted";
+  EXPECT_EQ(recorder->round_trips() - held, 4) << "read, then deleted";
 }
 
 // Promise: while the set waits for b, it keeps a, and does not keep other clients from c.

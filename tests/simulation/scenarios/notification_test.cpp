@@ -347,6 +347,7 @@ TEST_F(Notifications, AHolderThatNeverWaitedNotifiesTheNext) {
   holder.lock();
   append(" ?" + spy.entry("next.1", time_in(3'600)));
   EXPECT_EQ(holder.release(), mcl::Release::released);
+  EXPECT_EQ(spy.receive(), "mcl-next1 next.1");
   EXPECT_TRUE(spy.receive().starts_with("mcl-grant1 next.1 "));
   append(" -next.1");
 }
@@ -361,6 +362,7 @@ TEST_F(Notifications, AMessageHasOnlyItsReceiversToken) {
   std::jthread waiter([&] { lock_once(stranger(client)); });
   sim::await([&] { return sim::waiters(server) == 2; });
   EXPECT_EQ(holder.release(), mcl::Release::released);
+  EXPECT_EQ(spy.receive(), "mcl-next1 dead.1");
   const std::string received = spy.receive();
   EXPECT_TRUE(received.starts_with("mcl-grant1 dead.1 ")) << received;
   EXPECT_NE(received.find(" others mcl2 "), std::string::npos) << received;

@@ -526,9 +526,9 @@ TEST_P(Queue, AFullRecordIsNoObstacle) {
   EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 
-// Promise: a waiter outside a full queue polls about as rarely as those inside while the queue does
-// not advance, even if the holder renews its lease. Otherwise it polls at its `interval`.
-TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyUntilItAdvances) {
+// Promise: a waiter outside a full queue polls about as rarely as those inside, even while the
+// queue advances. It gets in although another client takes each vacancy at once.
+TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyAndGetsIn) {
   mcl::Lock holder(client(), "key", {.timeout = 6s, .renew = true});
   holder.lock();
   const auto append = [&](const std::string& ops) {
@@ -537,7 +537,7 @@ TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyUntilItAdvances) {
   const auto join = [&](int number) {
     append(" ?w." + std::to_string(number) + ":x:30000:0:0:1:-:-@elsewhere:1:1");
   };
-  for (int number = 0; number < 200; ++number) join(number);
+  for (int number = 0; number < 210; ++number) join(number);
   const sim::Process waiter([&] { lock_once(mcl::Lock(client(), "key")); });
   sim::sleep(5s);
   int reads = 0;
@@ -551,9 +551,15 @@ TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyUntilItAdvances) {
   reads = 0;
   for (int number = 0; number < 10; ++number, sim::sleep(200ms)) {
     append(" -w." + std::to_string(number));
-    join(200 + number);
+    join(210 + number);
   }
-  EXPECT_GE(reads, 25);
+  EXPECT_LE(reads, 8);
+  EXPECT_EQ(sim::waiters(server), 210);
+
+  // A client that rejoins is turned away until fewer than 200 are waiting.
+  append(" -w.10");
+  sim::sleep(510ms);
+  EXPECT_EQ(sim::waiters(server), 210);
   server.after_command = nullptr;
   waiter.kill();
 }

@@ -83,9 +83,9 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   if (!notification_socket.is_open()) return false;
   notification_socket.send(entry, {});
   const auto deadline = Clock::now() + max_wait;
-  while (!pending_grant.is_granted() && Clock::now() < deadline)
+  while (!pending_grant.is_notified() && Clock::now() < deadline)
     waker.wait_until(deadline, &notification_socket);
-  return pending_grant.is_granted();
+  return pending_grant.is_notified();
 }
 
 void set_version_and_clock(const detail::Statistics& stats, Diagnosis& result) {

@@ -60,9 +60,9 @@ class Contender {
   }
   /// Whether the acquire has an entry in the queue.
   [[nodiscard]] bool is_queued() const noexcept { return entry_.is_in_record(); }
-  /// Whether we have been notified that we got the lock. The next try_acquire() processes the
-  /// notification.
-  [[nodiscard]] bool is_notified() const { return entry_.queue_wait().has_grant(); }
+  /// Whether we have been notified that we got the lock or are about to get it. The next
+  /// try_acquire() processes the notification.
+  [[nodiscard]] bool is_notified() const { return entry_.queue_wait().is_notified(); }
 
  private:
   /// What the last read of the record showed about the holders and the queue.
@@ -78,13 +78,14 @@ class Contender {
   /// Sends the first request of a try_acquire() call, which adds our entry or only reads the
   /// record.
   Response send_first_request();
-  /// Whether the first request of try_acquire() may add an entry for us. It must only read the
-  /// record if we already have an entry, if the queue was full at the last read, or if a thread of
-  /// this process held the lock then.
+  /// Whether the first request of try_acquire() may append an entry for us. It must not if we
+  /// already have an entry, if the queue was full at the last read, or if a thread of this process
+  /// held the lock then.
   [[nodiscard]] bool may_write_new_entry() const noexcept;
   std::optional<CompactionDelay> take_compaction_delay();
   /// Processes a response, and sends further requests until the result of try_acquire() is known.
-  AttemptResult process_response(Response response);
+  /// `grant_kind` is reported if a response reveals our grant.
+  AttemptResult process_response(Response response, GrantKind grant_kind = GrantKind::polled);
 
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
@@ -134,6 +135,7 @@ class Contender {
   Cohort cohort_;                   // counts handoffs between threads of this process
 
   bool was_unbounded_in_last_read_ = false;  // see LeaseInputs::was_unbounded
+  bool has_waited_for_room_ = false;         // an earlier attempt found the queue full
   LastReadResult last_read_result_ = LastReadResult::none;
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
   // append failed because the item is full.

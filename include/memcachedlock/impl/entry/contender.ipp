@@ -46,6 +46,9 @@ using std::chrono::milliseconds;
 // The maximum number of waiters in a record, which must stay short because every poll reads it. A
 // client that finds the queue full polls without joining.
 constexpr std::size_t max_queued_waiters = 200;
+// Further places for the clients that have found the queue full. They poll slowly, so they would
+// otherwise lose every vacancy to a holder that rejoins right after its release.
+constexpr std::size_t overflow_places = 10;
 
 // If at least this much of its wait timeout remains, a waiter joins the queue even when the typical
 // hold time suggests that the grant will come too late, because the holders may release sooner than
@@ -111,9 +114,7 @@ Contention contention_of(const Record& record, const AcquireState& state,
           .hold = record.hold,
           .round_trip = round_trip,
           .queue_position = state.position,
-          .head_of_full_queue = record.waiters() >= max_queued_waiters
-                                    ? record.entries[record.holders()].acquisition_id
-                                    : std::string(),
+          .is_queue_full = record.waiters() >= max_queued_waiters,
           .is_holder_local = state.is_held_by_local_thread,
           .can_be_notified = is_notifiable};
 }
@@ -161,6 +162,8 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     if (entry_.has_prefetched_response())
       return process_response(entry_.take_prefetched_response());
     if (const auto grant = entry_.take_grant()) return accept_grant_notice(*grant);
+    if (auto response = entry_.confirm_if_hinted())
+      return process_response(*std::move(response), GrantKind::notified);
 
     if (const auto pause = take_compaction_delay()) return *pause;
     return process_response(send_first_request());
@@ -173,10 +176,14 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 /// Chooses and sends the first request of an attempt to acquire the lock. Normally that is an
 /// `add`, which creates the record and fails if it exists. If this process has recently seen other
 /// holders or waiters on the key, the `add` would probably fail, so we save a round trip by
-/// appending our entry instead.
+/// appending our entry first.
 Response Contender::send_first_request() {
   // A poll that finds our grant can complete the acquire only if it also reads the server metadata.
   if (entry_.is_in_record() && !spec().relies_on_lease) return entry_.writer().read_with_metadata();
+  // A holder in this process wakes us after its release, so the key is probably free. Joining the
+  // queue instead would rule out a handoff if it is not.
+  if (!entry_.is_in_record() && last_read_result_ == LastReadResult::held_by_local_thread)
+    return entry_.add();
   if (!may_write_new_entry()) return entry_.writer().read();
   const KeyStats& stats = spec().stats;
 
@@ -191,7 +198,7 @@ Response Contender::send_first_request() {
       stats.is_item_known_as_lock_record(routed_lock().item_hash());
   if (expects_to_wait_in_queue &&
       may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
-    return entry_.enqueue();
+    return entry_.enqueue_or_add();
 
   // `add` fails if there is a record, so two clients can't both find the key free.
   return last_read_result_ == LastReadResult::none ? entry_.add() : entry_.writer().read();
@@ -214,7 +221,7 @@ std::optional<CompactionDelay> Contender::take_compaction_delay() {
 }
 
 /// Each iteration examines one response, and either returns a result or sends one more request.
-AttemptResult Contender::process_response(Response response) {
+AttemptResult Contender::process_response(Response response, GrantKind grant_kind) {
   Server& server = routed_lock().server();
   int add_retries = 0;
   int refresh_count = 0;
@@ -244,7 +251,7 @@ AttemptResult Contender::process_response(Response response) {
     // leases").
     if (record.holds(entry_.id())) {
       const Entry& our_entry = *record.find(entry_.id());
-      if (entry_.note_holder(our_entry)) server.notifier().note_grant(GrantKind::polled);
+      if (entry_.note_holder(our_entry, grant_kind)) server.notifier().note_grant(grant_kind);
       if (const auto lease = short_lease_after_read(our_entry, response.snapshot)) {
         return validate_and_complete_grant(response.snapshot, std::move(record),
                                            entry_.queue_wait().last_poll().sent_at, *lease,
@@ -427,7 +434,8 @@ bool Contender::can_join_current_holders(const Record& record) const {
 
 void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   const bool is_record_full = !state.position && record.entries.size() >= max_record_entries;
-  state.is_full = is_record_full || state.position.value_or(record.waiters()) >= max_queued_waiters;
+  const std::size_t places = max_queued_waiters + (has_waited_for_room_ ? overflow_places : 0);
+  state.is_full = is_record_full || state.position.value_or(record.waiters()) >= places;
   state.is_held_by_local_thread = queue_join_policy_.is_in_local_queue &&
                                   will_wake_local_waiters(record.entries.front(), spec());
   state.may_queue = may_queue();
@@ -486,6 +494,7 @@ Contended Contender::report_contention(Record record, const AcquireState& state,
 
   const bool is_notifiable = state.position && entry_.queue_wait().is_notifiable();
   Contended result{contention_of(record, state, Clock::now() - response.sent_at, is_notifiable)};
+  if (result.contention.is_queue_full && may_queue()) has_waited_for_room_ = true;
   result.contention.latest_poll_time = expired_entries_.decision().latest_poll_time;
   entry_.note_contended(std::move(record), response.snapshot.lock->cas);
   return result;
@@ -498,7 +507,7 @@ AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
   const Entry* const our_entry = record ? record->find(entry_.id()) : nullptr;
   if (our_entry == nullptr) return process_response(entry_.writer().read());
 
-  entry_.note_holder(*our_entry);
+  entry_.note_holder(*our_entry, GrantKind::notified);
   spec().stats.learn(record->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 

@@ -7,7 +7,6 @@
 #include <atomic>
 #include <chrono>
 #include <cstdint>
-#include <optional>
 #include <span>
 #include <string>
 
@@ -169,12 +168,5 @@ class LockedEntries {
  private:
   const std::span<HeldEntry* const> entries_;
 };
-
-/// Removes up to Server::max_locks_per_request entries at one server in two round trips, and sets
-/// their outcomes. An entry gets no outcome if its record has other entries or the server was
-/// restarted or flushed, and the caller must then call release() for it. Throws Unavailable,
-/// ServerError.
-void release_together(std::span<HeldEntry* const> entries,
-                      std::span<std::optional<Release>> outcomes);
 
 }  // namespace memcachedlock::detail

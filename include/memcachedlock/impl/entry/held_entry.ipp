@@ -14,12 +14,11 @@
 // connections are in use, it sends only the deletion and waits for the response.
 #include "held_entry.hpp"
 
-#include <cassert>
 #include <utility>
-#include <vector>
 
 #include "../base/event_buffer.hpp"
 #include "../waiting/local_queue.hpp"
+#include "batch_release.hpp"
 #include "cleanup_queue.hpp"
 #include "lock_item.hpp"
 #include "removal.hpp"
@@ -36,49 +35,6 @@ bool update_cached_record(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIR
   entry.record = *std::move(record);
   entry.cas = snapshot.lock->cas;
   return true;
-}
-
-/// Implements release_together() for entries whose mutexes are held. The records are read before
-/// the removal, because afterward a missing record would not show whether the lock was released or
-/// had already been lost.
-void release_together_locked(std::span<HeldEntry* const> entries,
-                             std::span<std::optional<Release>> outcomes) {
-  assert(!entries.empty() && outcomes.size() >= entries.size());
-  Server& server = entries.front()->lock.server();
-  std::vector<Server::Write> reads;
-  reads.reserve(entries.size());
-  for (const HeldEntry* entry : entries) reads.push_back({.key = &entry->lock->key});
-  const std::vector<Snapshot> snapshots_before_removal = server.write_and_read_all(reads);
-
-  std::vector<Server::Write> removals;
-  std::vector<std::size_t> entry_index_of_removal;  // the index in `entries` of each removal
-  for (std::size_t i = 0; i < entries.size(); ++i) {
-    HeldEntry& entry = *entries[i];
-    entry.mutex.assert_held();
-    if (entry.is_reclaiming.load() ||
-        entry.cache_generation.may_have_ended_before(snapshots_before_removal[i]))
-      continue;
-    if (!update_cached_record(entry, snapshots_before_removal[i])) {
-      outcomes[i] = Release::lost;
-    } else if (entry.is_only_entry()) {
-      removals.push_back(
-          {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
-      entry_index_of_removal.push_back(i);
-    }
-  }
-  if (removals.empty()) return;
-
-  // If an entry survives its deletion, a waiter has joined the record in the meantime, and the
-  // caller must release that entry individually.
-  const std::vector<Snapshot> snapshots_after_removal = server.write_and_read_all(removals);
-  for (std::size_t i = 0; i < entry_index_of_removal.size(); ++i) {
-    HeldEntry& entry = *entries[entry_index_of_removal[i]];
-    entry.mutex.assert_held();
-    if (update_cached_record(entry, snapshots_after_removal[i]) ||
-        entry.cache_generation.may_have_ended_before(snapshots_after_removal[i]))
-      continue;
-    outcomes[entry_index_of_removal[i]] = Release::released;
-  }
 }
 
 /// The fencing token is the pair of the server's fencing epoch and the record's CAS id. CAS ids
@@ -127,10 +83,9 @@ Release HeldEntry::release(LeaseIs visibility) {
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
   if (!should_remove_by_append && is_only_entry() && lock.server().is_busy()) {
-    std::optional<Release> outcome;
-    HeldEntry* const self = this;
-    release_together_locked({&self, 1}, {&outcome, 1});
-    if (outcome) return *outcome;
+    BatchedRelease batched{this};
+    release_together({&batched, 1});
+    if (batched.outcome) return *batched.outcome;
   }
 
   // If our entry is gone and remove_entry() cannot tell who removed it, it reports `released` as
@@ -228,12 +183,6 @@ void HeldEntry::note_hold() const {
   // as long as the acquire did, so that duration is added once more.
   const auto hold_time = (Clock::now() - acquire_sent_at) + (since - acquire_sent_at);
   lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold_time));
-}
-
-void release_together(std::span<HeldEntry* const> entries,
-                      std::span<std::optional<Release>> outcomes) {
-  const LockedEntries locked(entries);
-  release_together_locked(entries, outcomes);
 }
 
 // Members of Granted

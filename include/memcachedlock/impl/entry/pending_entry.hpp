@@ -77,7 +77,7 @@ class PendingEntry {
   [[nodiscard]] Record parse_response(Response& response);
   void note_queued(const Record& record, const Response& response);
   /// Returns true if this is the first sign that a waiter was granted the lock.
-  bool note_holder(const Entry& our_entry) noexcept;
+  bool note_holder(const Entry& our_entry, GrantKind kind) noexcept;
   /// Switches to a new acquisition id, which is required whenever a read does not show our entry.
   /// The entry may have been granted the lock and then removed between two of our reads. If our
   /// next entry had the same id, a delayed notification of the old grant would make us believe that
@@ -94,6 +94,9 @@ class PendingEntry {
 
   /// Confirms the grant or restarts the lease.
   Response renew(const Entry& our_entry);
+  /// Confirms the grant in advance if the holder has announced its release. If the write overtakes
+  /// that release, it only refreshes our wait.
+  std::optional<Response> confirm_if_hinted();
   Response refresh_wait(const Entry& our_entry);
   Response rewrite(Record record, const Cas& cas) {
     return writer_.replace(std::move(record), cas);

@@ -89,6 +89,14 @@ Response PendingEntry::renew(const Entry& our_entry) {
   return writer_.extend(our_entry, writer_.lease());
 }
 
+std::optional<Response> PendingEntry::confirm_if_hinted() {
+  if (!queue_wait_.take_hint() || !contended_record_) return std::nullopt;
+  const Entry* const our_entry = contended_record_->first.find(id());
+  if (our_entry == nullptr) return std::nullopt;
+  queue_wait_.set_entry_lifetime(writer_.lease());
+  return renew(*our_entry);
+}
+
 Response PendingEntry::refresh_wait(const Entry& our_entry) {
   assert(is_in_record_);
   return writer_.extend(our_entry, queue_wait_.extend_entry_lifetime());
@@ -100,9 +108,10 @@ void PendingEntry::note_queued(const Record& record, const Response& response) {
   queue_wait_.note_poll(record, *record.find(id()), response, writer_.last_write());
 }
 
-bool PendingEntry::note_holder(const Entry& our_entry) noexcept {
+bool PendingEntry::note_holder(const Entry& our_entry, GrantKind kind) noexcept {
   assert(our_entry.acquisition_id == id());
-  const bool was_waiting = std::exchange(is_in_record_, true) && !our_entry.confirmed;
+  const bool was_waiting =
+      std::exchange(is_in_record_, true) && (!our_entry.confirmed || kind == GrantKind::notified);
   return was_waiting && queue_wait_.mark_grant_seen();
 }
 

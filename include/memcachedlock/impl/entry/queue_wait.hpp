@@ -42,6 +42,9 @@ class QueueWait {
   /// Call this before refreshing the queue entry. Returns how long the refreshed entry should stay
   /// valid.
   [[nodiscard]] std::chrono::milliseconds extend_entry_lifetime();
+  void set_entry_lifetime(std::chrono::milliseconds lifetime) noexcept {
+    entry_lifetime_ = lifetime;
+  }
 
   /// Records a poll in which `record` showed our entry still waiting.
   void note_poll(const Record& record, const Entry& our_entry, const Response& response,
@@ -53,7 +56,8 @@ class QueueWait {
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
-  [[nodiscard]] bool has_grant() const { return pending_grant_ && pending_grant_->is_granted(); }
+  [[nodiscard]] bool is_notified() const { return pending_grant_ && pending_grant_->is_notified(); }
+  [[nodiscard]] bool take_hint() { return pending_grant_ && pending_grant_->take_hint(); }
   [[nodiscard]] std::optional<GrantNotice> take_grant();
   /// Records that the acquire has learned of its grant. Returns true only on the first call of a
   /// wait.

@@ -28,7 +28,10 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   incarnation_ = 0;
   has_notify_address_ = has_seen_grant_ = false;
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
-  if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
+  // An early confirmation also sets the END of the wait, so the lease must be long enough for that
+  // purpose. This excludes unexposed leases, which need no confirmation anyway.
+  const bool wants_hint = lock_->first_lease.length >= min_initial_entry_lifetime;
+  if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_, wants_hint);
   return entry_lifetime_;
 }
 

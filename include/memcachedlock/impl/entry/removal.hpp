@@ -50,6 +50,11 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
 std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot);
 
+/// Returns the log operations that remove the entry. A holder also publishes the lock's typical
+/// hold time, from which waiters derive their polling intervals.
+[[nodiscard]] std::string release_log_ops(const Key& key, const Record& record,
+                                          const std::string& acquisition_id);
+
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.
 void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas);

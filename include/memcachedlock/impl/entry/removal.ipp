@@ -90,7 +90,9 @@ class EntryRemover {
   }
 
   std::optional<Release> remove_by_append() {
-    const Snapshot snapshot = append_to_record(server_, key_, release_log_ops());
+    server_.notifier().wake_successors(record_, acquisition_id_);
+    const Snapshot snapshot =
+        append_to_record(server_, key_, release_log_ops(key_, record_, acquisition_id_));
     auto current_record = parse_record(snapshot.lock, acquisition_id_);
 
     // If there is no item, other clients may have acquired the lock after our append and deleted
@@ -120,17 +122,6 @@ class EntryRemover {
       return Release::released;
     if (snapshot.is_write_in_doubt || !log_contains_our_removal) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
-  }
-
-  /// Returns the log operations that remove the entry. A holder also publishes the lock's typical
-  /// hold time, from which waiters derive their polling intervals.
-  [[nodiscard]] std::string release_log_ops() const {
-    const HoldStatistics hold = KeyStats::of(key_).hold_stats_after_release(record_.hold);
-    std::string log_ops;
-    append_leave_op(log_ops, acquisition_id_);
-    if (record_.holds(acquisition_id_) && hold.typical.count() != 0)
-      append_hold_stats_op(log_ops, hold);
-    return log_ops;
   }
 
   std::optional<Release> rewrite_without_entry() {
@@ -170,6 +161,16 @@ class EntryRemover {
 };
 
 }  // namespace
+
+std::string release_log_ops(const Key& key, const Record& record,
+                            const std::string& acquisition_id) {
+  const HoldStatistics hold = KeyStats::of(key).hold_stats_after_release(record.hold);
+  std::string log_ops;
+  append_leave_op(log_ops, acquisition_id);
+  if (record.holds(acquisition_id) && hold.typical.count() != 0)
+    append_hold_stats_op(log_ops, hold);
+  return log_ops;
+}
 
 void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas) {
   const bool is_empty = record.entries.empty();

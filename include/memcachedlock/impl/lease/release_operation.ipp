@@ -8,6 +8,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "min_lock_time.hpp"
+#include "set_release.hpp"
 
 namespace memcachedlock::detail {
 
@@ -26,11 +27,10 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
 
   for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
 
-  // reserve_for_min_lock_time() and remove_in_batches() set the outcome of each key that they
-  // handle, and the loop below releases the other keys one by one. Batching starts at three keys,
-  // because releasing two individually is just as fast and yields an exact outcome for each.
+  // reserve_for_min_lock_time() and release_set() set the outcome of each key that they
+  // handle, and the loop below releases the other keys one by one.
   reserve_for_min_lock_time(calls);
-  if (calls.size() > 2) SingleLease::remove_in_batches(calls, options.await);
+  if (calls.size() > 1) release_set(calls, options.await);
 
   for (ReleaseCall& call : calls) {
     if (!call.outcome) call.replica->remove_or_hand_off(call, options.await);

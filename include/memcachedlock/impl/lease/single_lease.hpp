@@ -75,7 +75,6 @@ class SingleLease final : public KeyLease {
 
   // The steps of a release, in the order in which release_replicas() calls them.
   void end_lease_locally(ReleaseCall& call, ReleaseOptions options);
-  static void remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept;
   void remove_or_hand_off(ReleaseCall& call, Await await) noexcept;
   void conclude_release(ReleaseCall& call);
 
@@ -111,8 +110,6 @@ class SingleLease final : public KeyLease {
 
   static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
-
-  [[nodiscard]] bool may_batch_removal(const ReleaseCall& call, Await await);
 
   void stop_background_work() noexcept;
 

@@ -3,9 +3,6 @@
 // A release has three steps. end_lease_locally() ends the lease in this process.
 // remove_or_hand_off() then passes the lock to a waiting thread, or has the HeldEntry remove itself
 // from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
-//
-// A batched release reads its records first, because after a `cas` without a reply it could not
-// tell whether a missing key had still been there.
 #include "single_lease.hpp"
 
 #include <algorithm>
@@ -14,7 +11,6 @@
 #include <vector>
 
 #include "../base/event_buffer.hpp"
-#include "../base/failure.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../entry/removal.hpp"
@@ -166,47 +162,6 @@ void SingleLease::remove_async() noexcept {
   entries_.remove_all_async();
   stop_background_work();
   LocalQueue::wake(spec());
-}
-
-// Batched release
-
-bool SingleLease::may_batch_removal(const ReleaseCall& call, Await await) {
-  if (call.outcome || !call.was_held || !entries_.has_only_first_entry()) return false;
-  HeldEntry& held_entry = first_entry();
-  const MutexLock lock(held_entry.mutex);
-  // A release that need not wait for its response is cheaper than a batched one.
-  if (await == Await::if_contended && held_entry.can_release_without_waiting()) return false;
-  return held_entry.is_only_entry() && !LocalQueue::has(spec());
-}
-
-/// Removes eligible entries in batches. The caller individually releases each key that is left
-/// without an outcome.
-void SingleLease::remove_in_batches(std::span<ReleaseCall> calls, Await await) noexcept {
-  std::vector<ReleaseCall*> batched_calls;
-  try {
-    for (ReleaseCall& call : calls) {
-      if (call.replica->may_batch_removal(call, await)) batched_calls.push_back(&call);
-    }
-  } catch (const std::bad_alloc&) {
-    return;
-  }
-  for_each_chunk(batched_calls, Server::max_locks_per_request, [](std::span<ReleaseCall*> chunk) {
-    std::array<HeldEntry*, Server::max_locks_per_request> entries{};
-    std::array<std::optional<Release>, Server::max_locks_per_request> outcomes;
-    for (std::size_t index = 0; index < chunk.size(); ++index)
-      entries[index] = &chunk[index]->replica->first_entry();
-    try {
-      release_together(std::span(entries).first(chunk.size()), outcomes);
-    } catch (const std::exception& error) {
-      for (std::size_t index = 0; index < chunk.size(); ++index) {
-        if (!outcomes[index]) outcomes[index] = Release::unavailable;
-        chunk[index]->error = text_or_out_of_memory(
-            [&] { return message_for(chunk[index]->replica->spec().key.text(), error); });
-      }
-    }
-    for (std::size_t index = 0; index < chunk.size(); ++index)
-      chunk[index]->outcome = outcomes[index];
-  });
 }
 
 // Extension

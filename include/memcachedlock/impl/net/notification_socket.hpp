@@ -25,24 +25,31 @@ namespace memcachedlock::detail {
 /// Receives the grant notification for one acquisition id while that acquire waits. Thread-safe.
 class PendingGrant {
  public:
-  /// `wake` is called when a grant arrives. It may run on any thread and must not block.
-  PendingGrant(std::string acquisition_id, std::function<void()> wake);
+  /// `wake` is called when a grant or a wanted hint arrives. It may run on any thread and must not
+  /// block.
+  PendingGrant(std::string acquisition_id, std::function<void()> wake, bool wants_hint = false);
   ~PendingGrant();
   PendingGrant(const PendingGrant&) = delete;
   PendingGrant& operator=(const PendingGrant&) = delete;
 
-  [[nodiscard]] bool is_granted() const;
+  [[nodiscard]] bool is_notified() const;
   std::optional<GrantNotice> take();
+  /// Returns whether the holder has announced its release since the last call. That grants nothing.
+  bool take_hint() noexcept { return is_hinted_.exchange(false); }
 
   /// Delivers a grant to the waiter with this acquisition id. Returns false if no such waiter
   /// exists.
   static bool deliver(std::string_view acquisition_id, GrantNotice grant);
+  /// Returns false if no such waiter exists, or if it wants no hint.
+  static bool deliver_hint(std::string_view acquisition_id);
 
  private:
   struct Registry;
 
   const std::string acquisition_id_;
   const std::function<void()> wake_;
+  const bool wants_hint_;
+  std::atomic<bool> is_hinted_{false};
   mutable Mutex mutex_;
   std::optional<GrantNotice> grant_ MCL_GUARDED_BY(mutex_);
 };
@@ -76,6 +83,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// Tells a waiter that it has been granted the lock. A waiter in another process is notified only
   /// if `notify_remote` is set. Does not block.
   void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool notify_remote);
+  /// Like notify_waiter(), but only hints that the holder is sending its release.
+  void hint_waiter(const Entry& waiter, bool notify_remote);
   /// Sends the grant as a datagram, even to a waiter of this process.
   void send(const Entry& waiter, const GrantNotice& grant);
 
@@ -143,7 +152,17 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void send(std::string_view notify_address, const std::string& message);
   enum class ReadUntil { first_grant, empty };
   void read_and_deliver(int socket, ReadUntil until);
-  void record_waiter_notice(std::string_view holder_id);
+
+  /// A bounded set of acquisition ids, which forgets the oldest one when it is full. Thread-safe.
+  class RecentIds {
+   public:
+    void add(std::string_view id);
+    bool take(std::string_view id);
+
+   private:
+    Mutex mutex_;
+    std::vector<std::string> ids_ MCL_GUARDED_BY(mutex_);
+  };
 
   const bool is_disabled_ = notifications_disabled();
   std::atomic<bool> has_channel_{false};  // Whether channel_ is set. Readable without the mutex.
@@ -155,8 +174,10 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   Clock::time_point next_open_attempt_ MCL_GUARDED_BY(channel_mutex_){};
   Mutex mutex_;
   std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // The first one reads the socket.
-  std::vector<std::string> holders_with_waiters_
-      MCL_GUARDED_BY(mutex_);  // Acquisition ids of holders that were notified of a waiter.
+  // A holder that is forgotten here only needs one more round trip to release its lock.
+  RecentIds holders_with_waiters_;
+  // These waiters may have the lock before their notification arrives, although it is not late.
+  RecentIds hinted_waiters_;
   int ipv4_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
   int ipv6_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
 };

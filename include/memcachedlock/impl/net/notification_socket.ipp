@@ -39,8 +39,8 @@ struct PendingGrant::Registry {
   }
 };
 
-PendingGrant::PendingGrant(std::string acquisition_id, std::function<void()> wake)
-    : acquisition_id_(std::move(acquisition_id)), wake_(std::move(wake)) {
+PendingGrant::PendingGrant(std::string acquisition_id, std::function<void()> wake, bool wants_hint)
+    : acquisition_id_(std::move(acquisition_id)), wake_(std::move(wake)), wants_hint_(wants_hint) {
   Registry& all = Registry::instance();
   const MutexLock lock(all.mutex);
   all.by_acquisition_id[acquisition_id_] = this;
@@ -54,9 +54,9 @@ PendingGrant::~PendingGrant() {
     all.by_acquisition_id.erase(found);
 }
 
-bool PendingGrant::is_granted() const {
+bool PendingGrant::is_notified() const {
   const MutexLock lock(mutex_);
-  return grant_.has_value();
+  return grant_ || is_hinted_;
 }
 
 std::optional<GrantNotice> PendingGrant::take() {
@@ -75,6 +75,16 @@ bool PendingGrant::deliver(std::string_view acquisition_id, GrantNotice grant) {
     pending_grant.grant_ = std::move(grant);
   }
   pending_grant.wake_();
+  return true;
+}
+
+bool PendingGrant::deliver_hint(std::string_view acquisition_id) {
+  Registry& all = Registry::instance();
+  const MutexLock lock(all.mutex);
+  const auto waiter = all.by_acquisition_id.find(acquisition_id);
+  if (waiter == all.by_acquisition_id.end() || !waiter->second->wants_hint_) return false;
+  waiter->second->is_hinted_ = true;
+  waiter->second->wake_();
   return true;
 }
 
@@ -313,30 +323,39 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
   }
 }
 
+void NotificationSocket::hint_waiter(const Entry& waiter, bool notify_remote) {
+  if (belongs_to_this_process(waiter.acquisition_id)) {
+    (void)PendingGrant::deliver_hint(waiter.acquisition_id);
+  } else if (notify_remote) {
+    send(waiter.notify_address, ReleaseHintMessage::encode(waiter.acquisition_id));
+  }
+}
+
 void NotificationSocket::notify_holder_of_waiter(const Entry& holder) {
   if (belongs_to_this_process(holder.acquisition_id)) {
-    record_waiter_notice(holder.acquisition_id);
+    holders_with_waiters_.add(holder.acquisition_id);
   } else if (!is_disabled_) {
     send(holder.notify_address, WaiterArrivedMessage::encode(holder.acquisition_id));
   }
 }
 
-void NotificationSocket::record_waiter_notice(std::string_view holder_id) {
-  // Dropping the oldest notice is safe, because the holder that it was meant for only needs one
-  // more round trip to release its lock.
-  constexpr std::size_t max_notices = 64;
+void NotificationSocket::RecentIds::add(std::string_view id) {
+  constexpr std::size_t max_ids = 64;
   const MutexLock lock(mutex_);
-  if (holders_with_waiters_.size() == max_notices)
-    holders_with_waiters_.erase(holders_with_waiters_.begin());
-  holders_with_waiters_.emplace_back(holder_id);
+  if (ids_.size() == max_ids) ids_.erase(ids_.begin());
+  ids_.emplace_back(id);
+}
+
+bool NotificationSocket::RecentIds::take(std::string_view id) {
+  const MutexLock lock(mutex_);
+  return std::erase(ids_, id) != 0;
 }
 
 bool NotificationSocket::take_waiter_notice(const std::string& holder_id) {
   // Without a socket, this process has no waiters and cannot receive notices from other processes.
   if (!is_open()) return false;
   receive_now();
-  const MutexLock lock(mutex_);
-  return std::erase(holders_with_waiters_, holder_id) != 0;
+  return holders_with_waiters_.take(holder_id);
 }
 
 void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
@@ -421,7 +440,9 @@ void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
     if (size < 0) break;
     const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
     if (const auto holder_id = WaiterArrivedMessage::decode(text, process_random_id()))
-      record_waiter_notice(*holder_id);
+      holders_with_waiters_.add(*holder_id);
+    const auto waiter_id = ReleaseHintMessage::decode(text, process_random_id());
+    if (waiter_id && PendingGrant::deliver_hint(*waiter_id)) hinted_waiters_.add(*waiter_id);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
     if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {
@@ -430,7 +451,7 @@ void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
     }
     // The waiter no longer exists, but the late message still shows that notifications get through.
     note_notification_received();
-    late_notification_count_.fetch_add(1);
+    if (!hinted_waiters_.take(message->acquisition_id)) late_notification_count_.fetch_add(1);
   }
 }
 

@@ -25,6 +25,9 @@ class Notifier {
   /// that returned the record.
   void notify_holders(const Record& record, const Snapshot& snapshot,
                       std::string_view excluded_id = {}) const;
+  /// Tells the waiters that follow the only holder in `record` that it is sending its release,
+  /// so that their confirmations overlap with the response.
+  void wake_successors(const Record& record, std::string_view holder_id) const;
   /// Records how a waiter learned that it holds the lock, for example by UDP notification or by
   /// reading the record. Updates the socket's statistics and informs the observer.
   void note_grant(GrantKind kind, bool by_datagram = false) const;

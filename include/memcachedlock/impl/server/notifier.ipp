@@ -31,6 +31,15 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
   }
 }
 
+void Notifier::wake_successors(const Record& record, std::string_view holder_id) const {
+  if (record.holders() != 1 || !record.entries.front().has_id(holder_id)) return;
+  for (std::size_t index = 1; index < record.entries.size(); ++index) {
+    const Entry& waiter = record.entries[index];
+    if (waiter.capacity != record.entries[1].capacity || index > waiter.capacity) return;
+    socket_.hint_waiter(waiter, is_on());
+  }
+}
+
 void Notifier::note_grant(GrantKind kind, bool by_datagram) const {
   if (by_datagram) socket_.note_notification_received();
   if (kind == GrantKind::found) socket_.note_missed_notification();

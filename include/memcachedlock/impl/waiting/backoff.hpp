@@ -19,8 +19,7 @@ struct Contention {
   std::chrono::nanoseconds round_trip{0};  ///< Round-trip time of the request that read the record.
   /// The number of waiters ahead of us in the queue in memcached, or nullopt if we are not queued.
   std::optional<std::size_t> queue_position;
-  /// The acquisition id of the first waiter if the queue is full, and empty otherwise.
-  std::string head_of_full_queue = {};
+  bool is_queue_full = false;
   /// Whether the holder is in this process, in which case its release wakes the waiter.
   bool is_holder_local = false;
   /// Whether the waiter will be notified when it is granted the lock.
@@ -55,7 +54,7 @@ class Backoff {
   Clock::duration base_pause(const Contention& contention, Time now);
   Clock::duration pause_with_notifications(const Contention& contention);
   Clock::duration pause_while_queued(const Contention& contention, Time now);
-  Clock::duration pause_while_not_queued(const Contention& contention, Time now);
+  Clock::duration pause_while_not_queued(const Contention& contention);
 
   const Clock::duration max_poll_interval_;
   std::string last_holder_;
@@ -63,9 +62,6 @@ class Backoff {
 
   Time holder_first_seen_at_{};  // When `last_holder_` was first seen.
   std::optional<std::size_t> last_queue_position_;
-
-  std::string last_head_of_full_queue_;
-  Time queue_stalled_since_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -30,7 +30,7 @@ Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   last_queue_position_.reset();
   if (contention.is_holder_local)
     return max_poll_interval_;  // A holder in this process wakes the waiter on release.
-  return pause_while_not_queued(contention, now);
+  return pause_while_not_queued(contention);
 }
 
 /// A waiter that can be notified polls only in case the notification is lost. It first polls long
@@ -72,19 +72,19 @@ Clock::duration Backoff::pause_while_queued(const Contention& contention, Time n
                   max_pause);
 }
 
-/// A waiter that is not in the queue in memcached (for example, because the queue is full) uses
-/// exponential backoff. Jitter keeps such waiters from all polling at once.
+/// A waiter that is not in the queue in memcached uses exponential backoff. Jitter keeps such
+/// waiters from all polling at once.
 ///
-/// While a full queue does not advance, the pauses grow beyond LockOptions::interval, because each
-/// poll reads a long record and the lock goes to the queued waiters first.
-Clock::duration Backoff::pause_while_not_queued(const Contention& contention, Time now) {
-  const std::string& head = contention.head_of_full_queue;
-  if (head.empty() || head != last_head_of_full_queue_) queue_stalled_since_ = now;
-  last_head_of_full_queue_ = head;
+/// While the queue is full, the pauses ignore LockOptions::interval, because each poll reads a long
+/// record and the lock goes to the queued waiters first.
+Clock::duration Backoff::pause_while_not_queued(const Contention& contention) {
+  if (contention.is_queue_full)
+    return max_pause_in_queue - random_time_below<Clock::duration>(max_pause_in_queue / 2);
+
   const Clock::duration typical_hold_time =
       std::max(contention.hold.typical, min_assumed_hold_time);
-  const Clock::duration max_pause = std::min<Clock::duration>(
-      std::max(max_poll_interval_, (now - queue_stalled_since_) / 8), max_pause_in_queue);
+  const Clock::duration max_pause =
+      std::min<Clock::duration>(max_poll_interval_, max_pause_in_queue);
   current_pause_ =
       std::min(current_pause_.count() == 0 ? typical_hold_time : current_pause_ * 3 / 2, max_pause);
   return std::min(current_pause_ / 2 + random_time_below(current_pause_), max_pause);

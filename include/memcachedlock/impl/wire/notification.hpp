@@ -1,5 +1,5 @@
-// The datagrams exchanged by processes that use the same lock. One tells a waiter that it now holds
-// the lock, and the other tells a holder that a client is waiting.
+// The datagrams exchanged by processes that use the same lock. They tell a waiter that it holds
+// the lock or is about to get it, and a holder that a client is waiting.
 #pragma once
 
 #include <cstddef>
@@ -46,6 +46,14 @@ struct WaiterArrivedMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
   /// Returns the acquisition id in the datagram, or nothing unless that id begins with
   /// `process_secret`, the secret random id of this process.
+  [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,
+                                                              std::string_view process_secret);
+};
+
+/// The datagram that tells a waiter that the holder is sending its release. It consists of
+/// `mcl-next1 ` and the waiter's acquisition id, and is decoded like a WaiterArrivedMessage.
+struct ReleaseHintMessage {
+  [[nodiscard]] static std::string encode(std::string_view acquisition_id);
   [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,
                                                               std::string_view process_secret);
 };

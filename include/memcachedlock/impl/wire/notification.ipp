@@ -12,6 +12,7 @@ namespace {
 
 constexpr std::string_view grant_message_prefix = "mcl-grant1 ";
 constexpr std::string_view waiter_message_prefix = "mcl-queue1 ";
+constexpr std::string_view hint_message_prefix = "mcl-next1 ";
 
 bool constant_time_equals(std::string_view one, std::string_view other) {
   assert(one.size() == other.size());
@@ -22,10 +23,11 @@ bool constant_time_equals(std::string_view one, std::string_view other) {
   return differing_bits == 0;
 }
 
-/// Returns the part of `text` after `message_prefix`. Returns an empty view unless that part begins
+/// Returns the part of `text` after `message_prefix`. Returns nothing unless that part begins
 /// with `process_secret`, as every acquisition id of this process does.
-std::string_view authenticated_payload(std::string_view text, std::string_view message_prefix,
-                                       std::string_view process_secret) {
+std::optional<std::string_view> authenticated_payload(std::string_view text,
+                                                      std::string_view message_prefix,
+                                                      std::string_view process_secret) {
   if (text.size() > GrantMessage::max_size ||
       text.size() < message_prefix.size() + process_secret.size())
     return {};
@@ -46,7 +48,7 @@ std::string GrantMessage::encode(std::string_view acquisition_id, const GrantNot
 
 std::optional<GrantMessage> GrantMessage::decode(std::string_view text,
                                                  std::string_view process_secret) {
-  text = authenticated_payload(text, grant_message_prefix, process_secret);
+  text = authenticated_payload(text, grant_message_prefix, process_secret).value_or("");
   if (text.empty()) return std::nullopt;
   GrantMessage message;
   message.acquisition_id = next_word(text);
@@ -72,10 +74,16 @@ std::string WaiterArrivedMessage::encode(std::string_view acquisition_id) {
 
 std::optional<std::string_view> WaiterArrivedMessage::decode(std::string_view text,
                                                              std::string_view process_secret) {
-  const std::string_view acquisition_id =
-      authenticated_payload(text, waiter_message_prefix, process_secret);
-  if (acquisition_id.empty()) return std::nullopt;
-  return acquisition_id;
+  return authenticated_payload(text, waiter_message_prefix, process_secret);
+}
+
+std::string ReleaseHintMessage::encode(std::string_view acquisition_id) {
+  return fmt::format("{}{}", hint_message_prefix, acquisition_id);
+}
+
+std::optional<std::string_view> ReleaseHintMessage::decode(std::string_view text,
+                                                           std::string_view process_secret) {
+  return authenticated_payload(text, hint_message_prefix, process_secret);
 }
 
 }  // namespace memcachedlock::detail
