@@ -8,55 +8,29 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <array>
 #include <atomic>
 #include <chrono>
-#include <cstdio>
-#include <cstdlib>
-#include <filesystem>
-#include <fstream>
 #include <functional>
-#include <list>
 #include <map>
 #include <memory>
 #include <mutex>
 #include <pqxx/pqxx>
-#include <random>
 #include <stdexcept>
 #include <string>
 #include <thread>
 #include <vector>
 
-#include "delayed_network.hpp"
+#include "cluster.hpp"
 #include "measure.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "sides.hpp"
 #include "support/between_processes.hpp"
-#include "support/child.hpp"
-#include "support/local_postgres.hpp"
-#include "support/local_server.hpp"
-#include "support/patient_client.hpp"
-#include "support/program.hpp"
-#include "support/temporary_directory.hpp"
 
 namespace {
 
-namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
-using Clock = std::chrono::steady_clock;
-using Milliseconds = std::chrono::duration<double, std::milli>;
 
 constexpr auto work_time = 2ms;
-
-// Host 0 runs the servers. The ports are always free, because the network is private.
-constexpr int memcached_port = 11211;
-constexpr int redis_port = 6379;
-constexpr int sidecar_port = 22121;
-const std::string server_host = DelayedNetwork::address_of(0);
-const std::string memcached_address = fmt::format("{}:{}", server_host, memcached_port);
-const std::string redis_address = fmt::format("{}:{}", server_host, redis_port);
-const std::string sidecar_address = fmt::format("127.0.0.1:{}", sidecar_port);
-const std::string postgres_address = "user=test dbname=postgres host=" + server_host;
 
 struct Scenario {
   std::chrono::microseconds delay;  ///< Added to each round trip.
@@ -110,95 +84,9 @@ std::vector<Method> methods() {
       {"no lock, retries with backoff", Locking::none}};
 }
 
-pqxx::result execute(pqxx::connection& connection, const std::string& sql) {
-  return pqxx::nontransaction(connection).exec(sql);
-}
-
-/// The network, the servers on host 0, and a twemproxy on each of the other hosts.
-class Cluster {
- public:
-  explicit Cluster(std::size_t client_hosts)
-      : network_(client_hosts + 1),
-        memcached_(server_host, memcached_port),
-        postgres_(fmt::format(
-            "-c fsync=off -c listen_addresses={} -c hba_file={}", server_host,
-            write_file("hba.conf", "local all all trust\nhost all all samenet trust\n"))) {
-    query("CREATE TABLE hot (version bigint NOT NULL)");
-    start(redis_port, {"redis-server", "--bind", server_host, "--protected-mode", "no", "--save",
-                       "", "--dir", directory_.path()});
-    const std::string pool =
-        write_file("proxy.yml", fmt::format("pool:\n  listen: {}\n  servers:\n    - {}:1\n",
-                                            sidecar_address, memcached_address));
-    for (std::size_t host = 1; host <= client_hosts; ++host) {
-      network_.enter(host);
-      start(sidecar_port, {"nutcracker", "-c", pool, "-a", "127.0.0.1", "-o", "/dev/null"});
-    }
-    wait_out_restart_pause();
-  }
-
-  DelayedNetwork& network() { return network_; }
-
-  pqxx::result query(const std::string& sql) const {
-    pqxx::connection connection(postgres_.address());
-    return execute(connection, sql);
-  }
-
-  /// Returns the median round-trip time from a client host to memcached.
-  Milliseconds measure_round_trip() const {
-    network_.enter(1);
-    const auto side = memcached_add_side(memcached_address);
-    std::array<Milliseconds, 11> times{};
-    for (Milliseconds& time : times) {
-      const auto start = Clock::now();
-      side->lock();
-      side->unlock();
-      time = (Clock::now() - start) / 2;
-    }
-    std::sort(times.begin(), times.end());
-    return times[times.size() / 2];
-  }
-
- private:
-  /// Returns the file's path. Everyone can read it, because PostgreSQL runs as another user.
-  std::string write_file(const std::string& name, const std::string& contents) const {
-    namespace fs = std::filesystem;
-    std::string path = directory_.path() + '/' + name;
-    std::ofstream(path) << contents;
-    fs::permissions(directory_.path(), fs::perms::others_exec, fs::perm_options::add);
-    fs::permissions(path, fs::perms::others_read, fs::perm_options::add);
-    return path;
-  }
-
-  void start(int port, const std::vector<std::string>& command) {
-    programs_.emplace_back(command);
-    const auto is_listening = [&] {
-      return !Program({"ss", "-ltnH", fmt::format("sport = :{}", port)}).wait().output.empty();
-    };
-    if (!eventually(is_listening)) throw std::runtime_error(command[0] + " did not start");
-  }
-
-  /// Uses a child process, so that the writers do not inherit any state of the library.
-  static void wait_out_restart_pause() {
-    const pid_t child = in_child([] {
-      mcl::Lock lock(patient_client(memcached_address), "first");
-      const std::lock_guard guard(lock);
-      return true;
-    });
-    if (!ended_well(child)) throw std::runtime_error("cannot acquire the first lock");
-  }
-
-  const TemporaryDirectory directory_;
-  DelayedNetwork network_;
-  LocalServer memcached_;
-  LocalPostgres postgres_;
-  std::list<Program> programs_;
-};
-
 /// The state that all writers of one measurement share.
 struct Totals {
-  std::atomic<std::size_t> connected{0};
   std::atomic<Clock::time_point> start{Clock::time_point::max()};  ///< The end of the warm-up.
-  std::atomic<bool> stop{false};
 
   std::atomic<int> calls{0};
   std::atomic<int> attempts{0};
@@ -229,22 +117,17 @@ struct Totals {
 
 struct StaleVersion {};
 
-/// One thread that increments the row's version in a loop.
+/// The state of one thread, each of whose calls increments the row's version.
 class Writer {
  public:
   Writer(const Method& method, const mcl::MemcachedClient& client, const std::string& key,
          Totals& totals)
       : totals_(totals), database_(postgres_address), update_(make_update(method, client, key)) {}
 
-  void run() {
-    std::minstd_rand random(std::random_device{}());
-    ++totals_.connected;
-    do {
-      const auto begun = Clock::now();
-      update_with_retries();
-      totals_.end_call(begun);
-      std::this_thread::sleep_for(1us * (random() % 1000));  // the time between two requests
-    } while (!totals_.stop);
+  void call() {
+    const auto begun = Clock::now();
+    update_with_retries();
+    totals_.end_call(begun);
   }
 
  private:
@@ -314,16 +197,6 @@ class Writer {
   const std::function<void()> update_;
 };
 
-/// Runs the writers of one host until they are told to stop.
-void run_writers(const Method& method, std::size_t count, const std::string& key, Totals& totals) {
-  const auto client = brief ? patient_client(method.servers, method.client)
-                            : mcl::MemcachedClient(method.servers, method.client);
-  std::vector<std::jthread> threads;
-  for (std::size_t i = 0; i < count; ++i) {
-    threads.emplace_back([&] { Writer(method, client, key, totals).run(); });
-  }
-}
-
 void verify(const Cluster& cluster, const Method& method, const Totals& totals) {
   const int lost = totals.calls - cluster.query("SELECT version FROM hot")[0][0].as<int>();
   if (lost != 0) throw std::runtime_error(fmt::format("{}: {} lost updates", method.name, lost));
@@ -351,17 +224,12 @@ Figures measure(Cluster& cluster, const Scenario& scenario, const Method& method
 
   const Shared<Totals> totals;
   const std::string key = new_key();
-  std::vector<pid_t> children;
-  for (std::size_t host = 1; host <= scenario.hosts; ++host) {
-    children.push_back(in_child([&] {
-      cluster.network().enter(host);
-      run_writers(method, scenario.threads, key, *totals);
-      return true;
-    }));
-  }
-  if (!eventually([&] { return totals->connected == scenario.hosts * scenario.threads; })) {
-    throw std::runtime_error(method.name + ": the writers did not connect");
-  }
+  Load load(cluster, {method.name, scenario.hosts, scenario.threads, method.servers, method.client},
+            [&](const mcl::MemcachedClient& client) {
+              return [writer = std::make_shared<Writer>(method, client, key, *totals)] {
+                writer->call();
+              };
+            });
   std::this_thread::sleep_for(method.warm_up_time());
 
   totals->start = Clock::now();
@@ -375,10 +243,7 @@ Figures measure(Cluster& cluster, const Scenario& scenario, const Method& method
   figures.handoff_ms = totals->idle_ms / calls;
   figures.attempts_per_call = totals->attempts / calls;
 
-  totals->stop = true;
-  if (!std::all_of(children.begin(), children.end(), ended_well)) {
-    throw std::runtime_error(method.name + ": a writer failed");
-  }
+  load.finish();
   figures.longest_ms = totals->longest_ms;  // includes the calls that were still waiting
   verify(cluster, method, *totals);
   return figures;
@@ -437,6 +302,8 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
     hosts = std::max(hosts, scenario.hosts);
   }
   Cluster cluster(hosts);
+  cluster.query("CREATE TABLE hot (version bigint NOT NULL)");
+  for (std::size_t host = 1; host <= hosts; ++host) cluster.start_sidecar(host);
   for (int round = 0; round < rounds; ++round) {
     for (Column& column : columns) {
       for (const Method& method : methods()) {
@@ -453,22 +320,5 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  const int rounds = argc > 1 ? std::atoi(argv[1]) : 3;
-  const std::chrono::milliseconds time(argc > 2 ? std::atoi(argv[2]) : 1200);
-  if (argc > 3 || rounds < 1 || time < 1ms) {
-    std::fputs("usage: hot_key_benchmark [ROUNDS [MILLISECONDS]]\n", stderr);
-    return 2;
-  }
-  if (!DelayedNetwork::is_permitted()) {
-    std::fputs(
-        "hot_key_benchmark was skipped: it needs root, network namespaces and /dev/net/tun\n",
-        stderr);
-    return 77;
-  }
-  try {
-    run_benchmark(rounds, time);
-  } catch (const std::exception& error) {
-    std::fprintf(stderr, "hot_key_benchmark: %s\n", error.what());
-    return 1;
-  }
+  return benchmark_main("hot_key_benchmark", argc, argv, 1200ms, run_benchmark);
 }

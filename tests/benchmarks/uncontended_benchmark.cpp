@@ -53,7 +53,7 @@ thread_local long allocations = 0;
   if (void* memory = std::malloc(size)) return memory;  // NOLINT
   throw std::bad_alloc();
 }
-[[gnu::noinline]] void operator delete(void* memory) noexcept { std::free(memory); }  // NOLINT
+[[gnu::noinline]] void operator delete(void* memory) noexcept { std::free(memory); }   // NOLINT
 void operator delete(void* memory, std::size_t) noexcept { operator delete(memory); }  // NOLINT
 
 namespace {
