@@ -64,9 +64,9 @@ struct Method {
 };
 
 std::vector<Method> methods() {
-  const auto peer = [](const char* name, auto make, const std::string& address) {
+  const auto peer = [](const char* name, auto make, auto... arguments) {
     return Method{
-        .name = name, .locking = Locking::peer, .make_peer = [=] { return make(address); }};
+        .name = name, .locking = Locking::peer, .make_peer = [=] { return make(arguments...); }};
   };
   return {
       {"`with_zlock`", Locking::with_zlock},
@@ -76,7 +76,7 @@ std::vector<Method> methods() {
       {"`with_lock`", Locking::with_lock},
       peer("memcached `add`", memcached_add_side, memcached_address),
 #ifdef WITH_HIREDIS
-      peer("Redis `BLPOP`", redis_queue_side, redis_address),
+      peer("Redis `BLPOP`", redis_queue_side, redis_address, /*slots*/ 1),
 #endif
       peer("`pg_advisory_lock`", advisory_side, postgres_address),
       {"`FOR UPDATE`", Locking::row_lock},

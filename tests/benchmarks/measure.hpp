@@ -10,6 +10,7 @@
 #include <chrono>
 #include <cstdlib>
 #include <ctime>
+#include <functional>
 #include <string>
 #include <vector>
 
@@ -50,10 +51,9 @@ inline void compute_for(std::chrono::nanoseconds time) {
   }
 }
 
-/// The median of one figure over the rounds.
-template <class Figures>
-double median(std::vector<Figures> rounds, double Figures::*member) {
-  std::sort(rounds.begin(), rounds.end(),
-            [&](const Figures& a, const Figures& b) { return a.*member < b.*member; });
-  return rounds[rounds.size() / 2].*member;
+/// Returns the median of one figure over the rounds, or of the values themselves by default.
+template <class Figures, class Projection = std::identity>
+double median(std::vector<Figures> rounds, Projection figure = {}) {
+  std::ranges::sort(rounds, {}, figure);
+  return std::invoke(figure, rounds[rounds.size() / 2]);
 }

@@ -3,6 +3,7 @@
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
 # the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the chart beside that page.
 # run.sh --hot-key [ROUNDS [MILLISECONDS]]: builds and runs only hot_key_benchmark, which needs root.
+# run.sh --lock-kinds [ROUNDS [MILLISECONDS]]: does the same for lock_kinds_benchmark.
 # run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
 # `tests/run.sh --all` has built in build/release. Installs, builds and keeps nothing, and judges no figure.
 set -euo pipefail
@@ -22,13 +23,14 @@ else
     stunnel4 nutcracker iproute2 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-  if [ "${1:-}" = --hot-key ]; then
-    cmake --build $build --target hot_key_benchmark
-    exec $build/tests/benchmarks/hot_key_benchmark "${@:2}"
+  if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds ]]; then
+    name=$(tr - _ <<<"${1#--}")_benchmark
+    cmake --build $build --target "$name"
+    exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
   cmake --build $build --target uncontended_benchmark scale_benchmark \
     modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
-    hot_key_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
+    hot_key_benchmark lock_kinds_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 skipped=77  # the exit status of a benchmark that lacks the privileges it needs
@@ -112,6 +114,7 @@ if $brief; then
   start $programs/service_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
   start $programs/hot_key_benchmark 1 20
+  start $programs/lock_kinds_benchmark 1 20
   start $programs/burst_benchmark "$work/burst.json"
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
   # These two share the peers' keys, but each side waits for a key that is held.
@@ -144,6 +147,7 @@ $programs/faults_benchmark
 $programs/handler_benchmark
 $programs/scale_benchmark $build/scale.json
 $programs/hot_key_benchmark "$@" || [ $? = $skipped ]
+$programs/lock_kinds_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json
 $programs/burst_benchmark $burst
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200

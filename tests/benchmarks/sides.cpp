@@ -157,12 +157,14 @@ class RedisPoller final : public Side {
   std::string token_;
 };
 
-/// Passes a single token through a list, whose waiters Redis serves in FIFO order. It has no lease.
+/// Passes one token per slot through a list, whose waiters Redis serves in FIFO order. It has no
+/// lease, and the first client of a server sets the number of slots.
 class RedisQueue final : public Side {
  public:
-  explicit RedisQueue(const std::string& socket) : redis_(connect_to_redis(socket)) {
+  RedisQueue(const std::string& socket, int slots) : redis_(connect_to_redis(socket)) {
     const bool is_first_client = command(redis_, "SETNX %s:created 1", key)->integer == 1;
-    if (is_first_client) unlock();
+    if (!is_first_client) return;
+    for (int slot = 0; slot < slots; ++slot) unlock();
   }
   void lock() override { command(redis_, "BLPOP %s:queue 0", key); }
   void unlock() override { command(redis_, "RPUSH %s:queue token", key); }
@@ -255,8 +257,8 @@ std::unique_ptr<Side> redis_side([[maybe_unused]] const std::string& address) {
 }
 
 #ifdef WITH_HIREDIS
-std::unique_ptr<Side> redis_queue_side(const std::string& address) {
-  return std::make_unique<RedisQueue>(address);
+std::unique_ptr<Side> redis_queue_side(const std::string& address, int slots) {
+  return std::make_unique<RedisQueue>(address, slots);
 }
 #endif
 

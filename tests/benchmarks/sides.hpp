@@ -27,8 +27,8 @@ struct NamedSide {
 /// The lock by `SET NX PX` at the Redis at HOST:PORT.
 std::unique_ptr<Side> redis_side(const std::string& address);
 
-/// A FIFO lock that waits with `BLPOP` at the Redis at HOST:PORT. Defined only with hiredis.
-std::unique_ptr<Side> redis_queue_side(const std::string& address);
+/// A FIFO semaphore that waits with `BLPOP` at the Redis at HOST:PORT. Defined only with hiredis.
+std::unique_ptr<Side> redis_queue_side(const std::string& address, int slots);
 
 /// The classic `add` and `delete` lock at the memcached at HOST:PORT, polled every 2.5 to 5 ms.
 std::unique_ptr<Side> memcached_add_side(const std::string& address);
