@@ -24,19 +24,14 @@ inline std::string new_key() {
   return "key" + std::to_string(number++);
 }
 
-/// Processor time in seconds, of the program and of the system on its behalf.
-inline double cpu_seconds(const rusage& used) {
+/// Returns the user and system CPU time of this process in seconds.
+inline double cpu_seconds() {
+  rusage used{};
+  getrusage(RUSAGE_SELF, &used);
   const auto seconds = [](const timeval& time) {
     return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_usec) / 1e6;
   };
   return seconds(used.ru_utime) + seconds(used.ru_stime);
-}
-
-/// `who`: RUSAGE_SELF or RUSAGE_CHILDREN.
-inline double cpu_seconds(int who) {
-  rusage used{};
-  getrusage(who, &used);
-  return cpu_seconds(used);
 }
 
 /// Uses that much processor time. Unlike a sleep, it takes longer if the cores are busy.

@@ -18,8 +18,8 @@ if [ "${1:-}" = --brief ]; then
 else
   build=build/benchmarks
   # shellcheck disable=SC2086  # words
-  need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
-    libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq \
+  need $build_packages memcached libgtest-dev libbenchmark-dev redis-server libhiredis-dev postgresql \
+    libpqxx-dev libsqlite3-dev libcli11-dev nlohmann-json3-dev gnuplot-nox jq \
     stunnel4 nutcracker iproute2 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
@@ -29,7 +29,7 @@ else
     exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
   cmake --build $build --target uncontended_benchmark scale_benchmark \
-    modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
+    failover_benchmark outage_benchmark threads_benchmark service_benchmark \
     hot_key_benchmark lock_kinds_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
@@ -76,23 +76,6 @@ mkdir "$work/postgres"
 pids+=($!)
 export POSTGRES="host=$work/postgres user=benchmark dbname=postgres"
 
-# etcd has no socket of the file system for clients: two free ports, which are asked for once more
-# where another has taken one meanwhile.
-start_etcd() {
-  ETCD=http://127.0.0.1:$(free_port)
-  local peer
-  peer=http://127.0.0.1:$(free_port)
-  etcd --name benchmark --data-dir "$work/etcd" --listen-client-urls "$ETCD" \
-    --advertise-client-urls "$ETCD" --listen-peer-urls "$peer" \
-    --initial-advertise-peer-urls "$peer" --initial-cluster "benchmark=$peer" \
-    >"$work/etcd.log" 2>&1 &
-  pids+=($!)
-  export ETCD
-  eventually curl -sf "$ETCD/health"
-}
-# The tests don't install etcd, so a brief run may have none.
-if command -v etcd >/dev/null; then start_etcd || start_etcd; fi
-
 eventually redis-cli -s "$work/redis" ping
 eventually "$bin/pg_isready" -h "$work/postgres"
 
@@ -109,7 +92,6 @@ if $brief; then
   start $programs/outage_benchmark
   start $programs/faults_benchmark
   start $programs/handler_benchmark
-  start $programs/modes_benchmark 1 20
   start $programs/threads_benchmark 1 20
   start $programs/service_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
@@ -117,9 +99,7 @@ if $brief; then
   start $programs/lock_kinds_benchmark 1 20
   start $programs/burst_benchmark "$work/burst.json"
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
-  # These two share the peers' keys, but each side waits for a key that is held.
   start $programs/uncontended_benchmark
-  start $programs/contended_benchmark "$work/contended.json" 1 20
   status=0
   for pid in "${!names[@]}"; do
     result=0
@@ -138,7 +118,6 @@ if $brief; then
 fi
 
 $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
-$programs/modes_benchmark "$@"
 $programs/threads_benchmark
 $programs/service_benchmark
 $programs/failover_benchmark

@@ -154,10 +154,10 @@ Figures waiters(int count) {
   const auto memory = static_cast<double>(mallinfo2().uordblks - memory_before);
   const double opened = descriptors() - descriptors_before;
   const double commands_before = servers.commands();
-  const double idle_before = cpu_seconds(RUSAGE_SELF);
+  const double idle_before = cpu_seconds();
   std::this_thread::sleep_for(measured_time);
   const double idle_time = std::chrono::duration<double>(measured_time).count();
-  const double idle_cpu = (cpu_seconds(RUSAGE_SELF) - idle_before) / idle_time;
+  const double idle_cpu = (cpu_seconds() - idle_before) / idle_time;
   const double idle_commands = (servers.commands() - commands_before) / idle_time;
   const auto released = Clock::now();
   first.unlock();
@@ -182,14 +182,14 @@ Figures renewal(int count, std::chrono::milliseconds lease) {
                                                 mcl::LockOptions{.timeout = lease, .renew = true}));
     locks.back()->lock();
   }
-  const double cpu_before = cpu_seconds(RUSAGE_SELF);
+  const double cpu_before = cpu_seconds();
   const double commands_before = servers.commands();
   const int renewed_before = recorder->count(mcl::EventKind::extended);
   const auto begun = Clock::now();
   std::this_thread::sleep_for(lease);
   const double time = seconds_since(begun);
   const double renewed = recorder->count(mcl::EventKind::extended) - renewed_before;
-  const double cpu = cpu_seconds(RUSAGE_SELF) - cpu_before;
+  const double cpu = cpu_seconds() - cpu_before;
   const double commands = servers.commands() - commands_before;
   const auto held =
       std::count_if(locks.begin(), locks.end(), [](const auto& lock) { return lock->owns_lock(); });

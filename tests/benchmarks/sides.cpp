@@ -11,9 +11,6 @@
 #include <random>
 #include <stdexcept>
 #include <thread>
-#include <utility>
-
-#include "memcachedlock/memcachedlock.hpp"
 
 #ifdef WITH_HIREDIS
 #include <hiredis/hiredis.h>
@@ -21,15 +18,9 @@
 #ifdef WITH_PQXX
 #include <pqxx/pqxx>
 #endif
-#ifdef WITH_CURL
-#include <curl/curl.h>
-
-#include <nlohmann/json.hpp>
-#endif
 
 namespace {
 
-namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
 
 constexpr const char* key = "benchmark";
@@ -45,16 +36,6 @@ void pause_about(std::chrono::microseconds interval) {
   std::uniform_real_distribution<double> jitter(0.5, 1.0);
   std::this_thread::sleep_for(interval * jitter(random));
 }
-
-class Ours final : public Side {
- public:
-  Ours(const mcl::MemcachedClient& client, const std::string& name) : lock_(client, name) {}
-  void lock() override { lock_.lock(); }
-  void unlock() override { lock_.unlock(); }
-
- private:
-  mcl::Lock lock_;
-};
 
 /// Repeats `add` until it succeeds, and releases with `delete` without checking the owner.
 class MemcachedPoller final : public Side {
@@ -194,69 +175,13 @@ class PostgresAdvisory final : public Side {
 };
 #endif
 
-#ifdef WITH_CURL
-/// The lock service of etcd, by its JSON gateway, because Debian has no client for C++. The server
-/// queues and wakes the waiters, and writes each step to disk.
-class EtcdLock final : public Side {
- public:
-  explicit EtcdLock(std::string address) : address_(std::move(address)), curl_(curl_easy_init()) {
-    if (curl_ == nullptr) throw std::runtime_error("no curl");
-    curl_easy_setopt(curl_, CURLOPT_WRITEFUNCTION, &append);
-    curl_easy_setopt(curl_, CURLOPT_WRITEDATA, &answer_);
-    curl_easy_setopt(curl_, CURLOPT_TCP_NODELAY, 1L);
-    lease_ = ask("/v3/lease/grant", {{"TTL", 600}}).at("ID");
-  }
-  ~EtcdLock() override { curl_easy_cleanup(curl_); }
-  void lock() override {
-    constexpr const char* name = "YmVuY2htYXJr";  // "benchmark", as the gateway wants it
-    key_ = ask("/v3/lock/lock", {{"name", name}, {"lease", lease_}}).at("key");
-  }
-  void unlock() override { ask("/v3/lock/unlock", {{"key", key_}}); }
-
- private:
-  static std::size_t append(const char* text, std::size_t size, std::size_t count,
-                            std::string* answer) {
-    answer->append(text, size * count);
-    return size * count;
-  }
-  nlohmann::json ask(const std::string& path, const nlohmann::json& question) {
-    const std::string url = address_ + path;
-    const std::string body = question.dump();
-    answer_.clear();
-    curl_easy_setopt(curl_, CURLOPT_URL, url.c_str());
-    curl_easy_setopt(curl_, CURLOPT_POSTFIELDS, body.c_str());
-    if (const auto code = curl_easy_perform(curl_); code != CURLE_OK) {
-      throw std::runtime_error(curl_easy_strerror(code));
-    }
-    return nlohmann::json::parse(answer_);
-  }
-
-  const std::string address_;
-  CURL* curl_;
-  std::string answer_;
-  std::string lease_;
-  std::string key_;
-};
-#endif
-
-/// The client that the threads of a process share; a forked process makes its own connections.
-template <bool notifies>
-const mcl::MemcachedClient& shared_client(const std::string& memcached) {
-  static const mcl::MemcachedClient client(memcached, {.notify = notifies});
-  return client;
-}
-
 }  // namespace
 
-std::unique_ptr<Side> redis_side([[maybe_unused]] const std::string& address) {
 #ifdef WITH_HIREDIS
+std::unique_ptr<Side> redis_side(const std::string& address) {
   return std::make_unique<RedisPoller>(address);
-#else
-  throw std::runtime_error("the benchmarks were built without hiredis");
-#endif
 }
 
-#ifdef WITH_HIREDIS
 std::unique_ptr<Side> redis_queue_side(const std::string& address, int slots) {
   return std::make_unique<RedisQueue>(address, slots);
 }
@@ -272,35 +197,4 @@ std::unique_ptr<Side> advisory_side(const std::string& connection_string) {
 }
 #endif
 
-std::vector<NamedSide> all_sides(const std::string& memcached) {
-  std::vector<NamedSide> sides;
-  sides.push_back({"memcachedlock", [memcached](const std::string& name) {
-                     return std::make_unique<Ours>(shared_client<true>(memcached), name);
-                   }});
-  sides.push_back({"memcachedlock-polling", [memcached](const std::string& name) {
-                     return std::make_unique<Ours>(shared_client<false>(memcached), name);
-                   }});
-#ifdef WITH_HIREDIS
-  if (const char* redis = std::getenv("REDIS_SOCKET"); redis != nullptr) {
-    sides.push_back({"redis-polled-1ms", [redis = std::string(redis)](const std::string&) {
-                       return std::make_unique<RedisPoller>(redis);
-                     }});
-  }
-#endif
-#ifdef WITH_PQXX
-  if (const char* postgres = std::getenv("POSTGRES"); postgres != nullptr) {
-    sides.push_back({"pg_advisory_lock", [postgres = std::string(postgres)](const std::string&) {
-                       return std::make_unique<PostgresAdvisory>(postgres);
-                     }});
-  }
-#endif
-#ifdef WITH_CURL
-  if (const char* etcd = std::getenv("ETCD"); etcd != nullptr) {
-    sides.push_back({"etcd", [etcd = std::string(etcd)](const std::string&) {
-                       return std::make_unique<EtcdLock>(etcd);
-                     }});
-  }
-#endif
-  sides.push_back({"flock", [](const std::string&) { return std::make_unique<FileLock>(); }});
-  return sides;
-}
+std::unique_ptr<Side> flock_side() { return std::make_unique<FileLock>(); }

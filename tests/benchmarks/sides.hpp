@@ -1,10 +1,8 @@
-// The locks that the benchmarks compare, each behind the same two calls.
+// The peers with which the benchmarks compare the library, each behind the same two calls.
 #pragma once
 
-#include <functional>
 #include <memory>
 #include <string>
-#include <vector>
 
 /// A lock as one thread or process uses it.
 class Side {
@@ -17,14 +15,7 @@ class Side {
   virtual void unlock() = 0;
 };
 
-struct NamedSide {
-  std::string name;
-  /// Called once in each thread or process. Threads of one process may share a client. Only
-  /// this library needs `key`: the other sides wait for each release, so they can keep one key.
-  std::function<std::unique_ptr<Side>(const std::string& key)> make;
-};
-
-/// The lock by `SET NX PX` at the Redis at HOST:PORT.
+/// The `SET NX PX` lock at the Redis at HOST:PORT or a socket path. Defined only with hiredis.
 std::unique_ptr<Side> redis_side(const std::string& address);
 
 /// A FIFO semaphore that waits with `BLPOP` at the Redis at HOST:PORT. Defined only with hiredis.
@@ -36,7 +27,5 @@ std::unique_ptr<Side> memcached_add_side(const std::string& address);
 /// `pg_advisory_lock` on a connection of its own. Defined only with libpqxx.
 std::unique_ptr<Side> advisory_side(const std::string& connection_string);
 
-/// All sides that can run: memcachedlock at the address `memcached`, and the
-/// peers whose addresses are in the environment: REDIS_SOCKET, a path; POSTGRES, a connection
-/// string; ETCD, a URL.
-std::vector<NamedSide> all_sides(const std::string& memcached);
+/// flock() on a file in TMPDIR.
+std::unique_ptr<Side> flock_side();

@@ -10,7 +10,7 @@
 //   majority        a MajorityLock, on three other servers
 //
 // Some of them run again over Unix sockets, after 200 us of work, and with answers that come 2 ms
-// later, as over a network. Peers run too, if there are any (sides.hpp). The sides take turns in
+// later, as over a network. Peers run too, if there are any (add_peers). The sides take turns in
 // short pieces, so that a change of the machine's speed affects all alike. The table at the end
 // compares their medians.
 #include <benchmark/benchmark.h>
@@ -373,29 +373,30 @@ struct Contestant {
   std::chrono::nanoseconds work{0};        // whose time is subtracted
 };
 
-/// Adds the peers whose addresses are in the environment. REDIS_PORT is a port on the loopback.
+/// Adds flock and the peers whose addresses are in the environment: POSTGRES is a connection
+/// string, REDIS_SOCKET is a path, and REDIS_PORT is a port on the loopback.
 void add_peers(std::vector<Contestant>& all) {
-  const std::map<std::string, std::string> wanted{
-      {"redis-polled-1ms", "Redis SET NX PX + script, Unix socket"},
-      {"etcd", "etcd's lock, JSON over loopback"},
-      {"pg_advisory_lock", "PostgreSQL advisory lock, Unix socket"},
-      {"flock", "flock on a local file"}};
-  bool has_redis = false;  // only in a build with hiredis
-  for (const NamedSide& side : all_sides(server().address())) {
-    has_redis = has_redis || side.name.starts_with("redis");
-    const auto name = wanted.find(side.name);
-    if (name == wanted.end()) continue;
+  const auto add = [&](const char* name, auto make, auto... arguments) {
     all.push_back(
-        {name->second,
-         [make = side.make](const std::string&) { return pair_of<Side>(make(new_key())); }, false});
+        {name, [=](const std::string&) { return pair_of<Side>(make(arguments...)); }, false});
+  };
+  add("flock on a local file", flock_side);
+#ifdef WITH_PQXX
+  if (const char* postgres = std::getenv("POSTGRES")) {
+    add("PostgreSQL advisory lock, Unix socket", advisory_side, postgres);
   }
-  const char* const port = std::getenv("REDIS_PORT");
-  if (port != nullptr && has_redis) {
+#endif
+#ifdef WITH_HIREDIS
+  if (const char* path = std::getenv("REDIS_SOCKET")) {
+    add("Redis SET NX PX + script, Unix socket", redis_side, path);
+  }
+  if (const char* port = std::getenv("REDIS_PORT")) {
     const auto make = [port](const std::string&) {
       return pair_of<Side>(redis_side(delayed(std::stoi(port))));
     };
     all.push_back({"Redis SET NX PX + script, 2 ms away", make, false, "add + delete, 2 ms away"});
   }
+#endif
 }
 
 Maker on_socket(const Maker& make) {
