@@ -64,7 +64,7 @@ struct Method {
 };
 
 std::vector<Method> methods() {
-  const auto peer = [](const char* name, auto make, auto... arguments) {
+  const auto peer = [](const char* name, auto make, const auto&... arguments) {
     return Method{
         .name = name, .locking = Locking::peer, .make_peer = [=] { return make(arguments...); }};
   };
