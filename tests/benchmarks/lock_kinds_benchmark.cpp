@@ -311,5 +311,5 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  return benchmark_main("lock_kinds_benchmark", argc, argv, 1500ms, run_benchmark);
+  return benchmark_main("lock_kinds_benchmark", argc, argv, 1200ms, run_benchmark);
 }
