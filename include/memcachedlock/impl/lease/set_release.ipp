@@ -6,7 +6,6 @@
 #include "../base/failure.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
-#include "../entry/batch_release.hpp"
 #include "../waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
