@@ -4,7 +4,7 @@
 # run.sh --all     all stages, which must pass before a release
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
 # run.sh --list    the names of the stages
-# run.sh --coverage  which lines the tests reach; at least 95 % must be
+# run.sh --coverage  which lines the tests reach; at least 95 % must be (not part of --all)
 # As root on Debian, it first installs what is missing. It removes no package, and starts no service.
 # shellcheck disable=SC2086,SC2317  # lists of words; stages are called by their names
 set -euo pipefail
