@@ -207,6 +207,9 @@ class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
 };
 
 /// Thrown when the wait for a lock is canceled, or when move_servers() is stopped.
+///
+/// A nested acquisition with a stopped token also throws it, although the enclosing function may
+/// already have begun writing.
 class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:
   using Error::Error;

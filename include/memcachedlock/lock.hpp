@@ -72,6 +72,10 @@ struct OwnHolds {};
 ///   this object. However, owns_lock() returns true only on the acquiring thread.
 /// - If the lock was acquired asynchronously (asio.hpp), or is an RLock or ZLock with an explicit
 ///   LockOptions::owner, any thread may use it.
+///
+/// Moving a held RLock or ZLock does not change its owner. The original thread can still reenter
+/// the key, which then has two holders, and a nested call on the new thread waits for itself. To
+/// hand such a lock to another thread, give it a LockOptions::owner from OwnerId::unique().
 class MEMCACHEDLOCK_EXPORT BasicLock {
  public:
   /// Acquires the lock, blocking until it is available.
@@ -183,6 +187,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   ///
   /// The call may return before the server has processed the release. Use release() if the lock
   /// must be free on return, or if you need to know whether it was lost.
+  ///
+  /// The call can also block for a network timeout, because it sometimes needs the response: for
+  /// example, with the binary protocol, if the key has waiters, or if all connections are busy.
   void unlock() noexcept;
   /// Equivalent to unlock(), which releases the lock in either mode.
   void unlock_shared() noexcept { unlock(); }

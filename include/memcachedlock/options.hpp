@@ -100,8 +100,8 @@ enum class Mode {
 ///
 /// A lock's constructor throws InvalidOption if a value is out of range.
 ///
-/// Up to 200 waiting processes per key are served in FIFO order. Threads of one process may hand
-/// the lock to each other up to 8 times or for 50 ms before the next process gets it.
+/// Up to 200 waiting processes per key are served in FIFO order. See `guide/guarantees.md` for
+/// how long the threads of one process may keep the lock among themselves.
 ///
 /// Processes that crash while they wait for a lock delay other callers:
 /// - The next waiter is delayed by up to about 2.5 s for all crashed waiters together. The delay is
@@ -115,10 +115,13 @@ struct LockOptions {
   /// waiter gets the lock when the lease expires. If no waiter was watching the lock for the whole
   /// lease, the takeover can be late by 4.5 s plus 0.1% of the lease. See `guide/leases.md`.
   std::chrono::milliseconds timeout{30'000};
-  /// Polling interval of the first waiter when it cannot be notified (see ClientOptions::notify).
+  /// Maximum time between the polls of the first waiter when it cannot be notified (see
+  /// ClientOptions::notify).
   ///
   /// Must be positive and at most 30 days minus 2 s (default: 50 ms). It is capped at 250 ms while
-  /// another process holds the lock.
+  /// another process holds the lock. The pause starts at an eighth of the typical hold time and
+  /// grows. Later waiters, including those outside a full queue, ignore this option and pause for
+  /// up to 500 ms.
   std::chrono::milliseconds interval{50};
   /// Whether a background thread renews the lease while the lock is held (default: false). Without
   /// renewal, the lease expires after `timeout` even if the holder is still working.

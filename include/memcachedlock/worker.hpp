@@ -111,7 +111,8 @@ struct WorkerStatus {
 /// Exceptions from the lock or the function are reported by status(). They also go to the observer
 /// (EventKind::unavailable, EventKind::stepped_down), or to standard error if there is none. A
 /// child process that the function forks has no worker, and exits when it returns from the
-/// function. See `guide/leader.md`.
+/// function. Construct the worker after daemonizing, because it does not survive that fork either.
+/// See `guide/leader.md`.
 class MEMCACHEDLOCK_EXPORT LockedWorker {
  public:
   /// Starts the worker.
