@@ -22,8 +22,9 @@ class Cluster;
 
 /// A client for the memcached servers that store the locks.
 ///
-/// The client is thread-safe, so one is enough for a process. Copies are cheap and share the
-/// connection pool. A forked child can use its parent's client, which then opens new connections.
+/// The client is thread-safe. Copies are cheap and share the connection pool. A forked child can
+/// use its parent's client, which then opens new connections. For a service with both fail-open and
+/// fail-closed locks, see "One client or two" in `guide/services.md`.
 ///
 /// With several servers, each key maps to one home server, regardless of the order of the server
 /// list. There is no failover: while a server is down, its keys are unavailable. For high
