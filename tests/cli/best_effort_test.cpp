@@ -236,6 +236,10 @@ TEST(BestEffortCli, DoctorComparesTheClocks) {
     expect_result(doctor_with_stats("1.6.18", seconds_ahead), 1, "skew between clients");
 }
 
+TEST(BestEffortCli, DoctorSaysThatMemcachedKeepsItsOldClock) {
+  expect_result(doctor_with_stats("1.6.18", 600), 1, "already synchronized, restart memcached");
+}
+
 TEST_F(Cli, RunNamesClockSkewForALossOnlyInBestEffortMode) {
   for (const std::string mode : {"on", "off"}) {
     for (const bool waits_for_renewal : {true, false}) {

@@ -24,6 +24,17 @@ TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {
   EXPECT_EQ(ended.output.find("to start one"), std::string::npos) << ended.output;
 }
 
+TEST_F(Cli, DoctorSaysOnceThatItAssumesTheDefaultRestartWindow) {
+  const LocalServer second;
+  const std::string output = run_at(server.address() + ',' + second.address(), {"doctor"}).output;
+  const std::string assumption = "default restart_window (30 s)";
+  EXPECT_TRUE(contains(output, assumption));
+  EXPECT_EQ(output.find(assumption), output.rfind(assumption)) << output;
+
+  EXPECT_FALSE(contains(run({"--best-effort", "doctor"}).output, assumption));
+  EXPECT_FALSE(contains(run_at("/no/socket", {"doctor"}).output, assumption));
+}
+
 TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   const Ended warned = run({"doctor"});
   EXPECT_EQ(warned.status, 1);
