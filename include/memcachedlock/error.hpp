@@ -200,6 +200,11 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
 ///
 /// memcached is new or was restarted or flushed, so no lock is granted until earlier leases have
 /// expired (see RestartGuard). A service should report this as an outage rather than as contention.
+///
+/// Two kinds of wait throw a plain TimedOut although a restart is the cause:
+/// - A deadline passes during the restart pause.
+/// - A majority lock times out while one server is in the restart guard and another refuses
+///   connections, and the call uses a deadline, with_lockable() or a deferred wait.
 class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
  public:
   using TimedOut::TimedOut;
