@@ -23,6 +23,15 @@ namespace memcachedlock {
 /// Reentering within a process never shortens the lease, and normally does not contact memcached.
 /// If a nested acquisition sets LockOptions::renew, the lease is renewed from then on.
 ///
+/// Pass a stop token only to the outermost acquisition. After a stop request, a nested acquisition
+/// with that token throws Cancelled even though it would not have to wait, which can interrupt the
+/// enclosing function between two writes.
+///
+/// Moving a held RLock to another thread does not change its owner, so the original thread can
+/// still reenter the key while the new thread is working, and a nested acquisition on the new
+/// thread waits for itself. To hand the lock to another thread, give each job its own owner from
+/// OwnerId::unique(), or use a Lock.
+///
 /// An RLock that reenters an enclosing ZLock first extends the lease in memcached if both of these
 /// conditions hold:
 /// - The ZLock uses OnUnavailable::proceed or a `first_lease`.
