@@ -83,6 +83,19 @@ groups:
             A holder is hung, the key is too coarse, or the critical section is too long. Run
             `memcachedlock top` to find out which.
 
+      - alert: MemcachedlockWaitTimeouts
+        # A short `max_wait` ends every wait before MemcachedlockLongWaits can fire. A failed try_lock() or try_call()
+        # also counts as `timed_out`, so exclude the scopes in which you expect those to fail.
+        expr: >-
+          sum by (scope) (rate(memcachedlock_acquisitions_total{outcome="timed_out"}[2m]))
+          / sum by (scope) (rate(memcachedlock_acquisitions_total[2m])) > 0.01
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 1% of lock acquisitions in scope \"{{ $labels.scope }}\" time out"
+          description: "Run `memcachedlock top` to find the hot key or the hung holder."
+
       - alert: MemcachedlockServersDiffer
         expr: >-
           sum by (server) (

@@ -301,3 +301,31 @@ tests:
       - expr: *firing
         eval_time: 25m
         exp_samples: [{labels: '{alertname="MemcachedlockWarns", kind="failing_worker"}', value: 1}]
+
+  # Sustained wait timeouts fire the alert, but a brief burst or a low rate does not.
+  - interval: 1m
+    input_series:
+      - series: 'memcachedlock_acquisitions_total{scope="hot", outcome="timed_out"}'
+        values: '0x5 50+50x9 500x15'
+      - series: 'memcachedlock_acquisitions_total{scope="hot", outcome="acquired"}'
+        values: '0+1000x30'
+      - series: 'memcachedlock_acquisitions_total{scope="burst", outcome="timed_out"}'
+        values: '0x7 500x22'
+      - series: 'memcachedlock_acquisitions_total{scope="burst", outcome="acquired"}'
+        values: '0+1000x30'
+      - series: 'memcachedlock_acquisitions_total{scope="rare", outcome="timed_out"}'
+        values: '0+1x30'
+      - series: 'memcachedlock_acquisitions_total{scope="rare", outcome="acquired"}'
+        values: '0+1000x30'
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: MemcachedlockWaitTimeouts
+      - eval_time: 11m
+        alertname: MemcachedlockWaitTimeouts
+        exp_alerts:
+          - exp_labels: {severity: warning, scope: hot}
+            exp_annotations:
+              summary: 'More than 1% of lock acquisitions in scope "hot" time out'
+              description: "Run `memcachedlock top` to find the hot key or the hung holder."
+      - eval_time: 20m
+        alertname: MemcachedlockWaitTimeouts
