@@ -1,9 +1,11 @@
 // A function that takes a lock, and tests of it that need no memcached.
 #include <gtest/gtest.h>
 
+#include <cstdio>
 #include <functional>
 #include <memcachedlock/memcachedlock.hpp>
 #include <memcachedlock/testing.hpp>
+#include <mutex>
 
 namespace {
 
@@ -19,6 +21,23 @@ struct Invoices : testing::Test {
 
 TEST_F(Invoices, ALostLockIsReported) {
   EXPECT_THROW(send_invoices([&] { server.take_away("invoices"); }), memcachedlock::LeaseLost);
+}
+
+/// The code under test, which uses a guard and checks the lease before it sends.
+void send_reminder(memcachedlock::Lock& lock, const std::function<void()>& prepare) {
+  const std::lock_guard guard(lock);
+  prepare();
+  if (!lock.owns_lock()) throw memcachedlock::LeaseLost("lost the lock " + lock.key());
+  std::puts("sending a reminder");
+}
+
+TEST_F(Invoices, ALostLockIsReportedUnderAGuard) {
+  memcachedlock::Lock lock(client, "invoices");
+  const auto lose_lock = [&] {  // runs under the guard in send_reminder()
+    server.take_away("invoices");
+    EXPECT_FALSE(lock.extend());
+  };
+  EXPECT_THROW(send_reminder(lock, lose_lock), memcachedlock::LeaseLost);
 }
 
 TEST_F(Invoices, AreSentUnderTheLock) {
