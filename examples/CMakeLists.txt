@@ -26,10 +26,11 @@ function(memcachedlock_example name source)
 endfunction()
 
 foreach(name IN ITEMS deadline first_lock guard keys long_work majority member operations
-    options readers request restart run_once service transfer two_processes with_lock with_rlock with_zlock
+    options readers restart run_once service transfer two_processes with_lock with_rlock with_zlock
     worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
+memcachedlock_example(callbacks callbacks.cpp "Boost 1.77" Boost::headers)
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)
 memcachedlock_example(event_loop event_loop.cpp "Boost 1.77" Boost::headers)
 memcachedlock_example(fibers fibers.cpp "Boost.Fiber 1.77 or TBB" Boost::fiber TBB::tbb)

@@ -1,12 +1,23 @@
-// A service that ends on SIGTERM: it finishes its piece of work, and its locks are free at once.
+// A service that protects files with RAII guards and reentrant write functions.
+// guide/services.md explains the design.
 #include <unistd.h>
 
 #include <chrono>
 #include <csignal>
 #include <cstdio>
+#include <exception>
+#include <filesystem>
+#include <fstream>
+#include <functional>
+#include <iterator>
 #include <mutex>
+#include <random>
+#include <stdexcept>
 #include <stop_token>
+#include <string>
+#include <system_error>
 #include <thread>
+#include <utility>
 
 #include "memcachedlock/memcachedlock.hpp"
 
@@ -14,51 +25,173 @@ using namespace std::chrono_literals;
 
 namespace {
 
-/// Gets SIGTERM in the middle of its work, as from systemd or Kubernetes.
-void export_one_batch(const std::stop_token& stop) {
-  std::puts("a piece of work");
-  kill(getpid(), SIGTERM);
-  while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);  // still at work
-  std::puts("which is finished");
+using Path = std::filesystem::path;
+
+const memcachedlock::LockOptions lock_options{
+    .timeout = 10s,  // lease duration: how long a crashed holder blocks the key
+    .renew = true,
+    .restart_guard = memcachedlock::RestartGuard::strict,
+    .max_wait = 200ms,  // longer waits throw TimedOut
+    .max_hold = 60s,    // stop renewing if the holder hangs
+    .max_pending = 8};  // further calls for the key throw Overloaded
+
+std::string read_file(const Path& path) {
+  std::ifstream file(path);
+  if (!file) throw std::runtime_error("cannot read " + path.string());
+  return {std::istreambuf_iterator<char>(file), {}};
 }
 
-void export_orders(const memcachedlock::MemcachedClient& client, const std::stop_token& stop) {
-  memcachedlock::Lock lock(client, "orders/export", {.renew = true});
-  while (!stop.stop_requested()) {
+void write_file(const Path& path, const std::string& text) {
+  std::ofstream file(path);
+  file << text;
+  file.close();
+  if (!file) throw std::runtime_error("cannot write " + path.string());
+}
+
+/// Stores each document as one file per revision, and a file that names the current revision.
+///
+/// The class is thread-safe. It keeps old revisions, and a crash can leave a temporary file behind.
+/// To survive a power failure too, call fsync() on each file and on the directory.
+class Documents {
+ public:
+  using Change = std::function<std::string(const std::string&)>;
+  using WriteFile = std::function<void(const Path&, const std::string&)>;
+
+  /// A unit test can replace `write` to inject a fault in the middle of an edit.
+  Documents(const memcachedlock::MemcachedClient& client, Path directory,
+            memcachedlock::LockOptions options = lock_options, WriteFile write = write_file)
+      : client_(client),
+        directory_(std::move(directory)),
+        options_(std::move(options)),
+        write_(std::move(write)) {}
+
+  /// Reading needs no lock, because a published revision never changes.
+  std::string read(int id) const {
+    const int revision = current_revision(id);
+    return revision == 0 ? "" : read_file(path(id, std::to_string(revision)));
+  }
+
+  /// Applies `change` to the document's text. If the call throws, the document is unchanged.
+  void edit(int id, const Change& change, const std::stop_token& stop) const {
+    memcachedlock::RLock lock(client_, key(id), options_);
+    lock.lock(stop);  // throws Cancelled during shutdown
+    const std::lock_guard guard(lock, std::adopt_lock);
+    const int revision = write_revision(id, change(read(id)));
+    publish(id, revision);
+  }
+
+ private:
+  /// Overwrites any revision that an interrupted edit left unpublished.
+  int write_revision(int id, const std::string& text) const {
+    memcachedlock::RLock lock(client_, key(id), options_);
+    const std::lock_guard guard(lock);
+    const int revision = current_revision(id) + 1;
+    replace_file(lock, path(id, std::to_string(revision)), text);
+    return revision;
+  }
+
+  void publish(int id, int revision) const {
+    memcachedlock::RLock lock(client_, key(id), options_);
+    const std::lock_guard guard(lock);  // reenters without a stop token
+    replace_file(lock, path(id, "current"), std::to_string(revision));
+  }
+
+  void replace_file(const memcachedlock::RLock& lock, const Path& target,
+                    const std::string& text) const {
+    // The name is random, because a former holder may still be writing its own temporary file.
+    const Path temporary = target.string() + ".tmp" + std::to_string(std::random_device()());
     try {
-      lock.lock(stop);  // throws Cancelled if the service ends while it waits
-      const std::lock_guard held(lock, std::adopt_lock);
-      export_one_batch(stop);
-    } catch (const memcachedlock::Unavailable&) {  // memcached is away
-      std::this_thread::sleep_for(1s);
-    } catch (const memcachedlock::Cancelled&) {
-      return;
+      write_(temporary, text);
+      if (!lock.owns_lock()) throw memcachedlock::LeaseLost("lost the lock " + lock.key());
+      std::filesystem::rename(temporary, target);
+    } catch (...) {
+      std::error_code ignored;
+      std::filesystem::remove(temporary, ignored);
+      throw;
     }
   }
+
+  int current_revision(int id) const {
+    const Path current = path(id, "current");
+    return std::filesystem::exists(current) ? std::stoi(read_file(current)) : 0;
+  }
+
+  static std::string key(int id) { return "documents/" + std::to_string(id); }
+
+  Path path(int id, const std::string& suffix) const {
+    return directory_ / (std::to_string(id) + "." + suffix);
+  }
+
+  memcachedlock::MemcachedClient client_;
+  Path directory_;
+  memcachedlock::LockOptions options_;
+  WriteFile write_;
+};
+
+/// Returns an HTTP status. The document has changed only if the status is 200.
+int handle(const Documents& documents, int id, const Documents::Change& change,
+           const std::stop_token& stop) {
+  try {
+    documents.edit(id, change, stop);
+    return 200;
+  } catch (const memcachedlock::RestartGuardTimeout&) {
+    return 503;  // memcached is new, or was restarted or flushed
+  } catch (const memcachedlock::TimedOut&) {
+    return 429;  // the key is contended; this includes Overloaded
+  } catch (const memcachedlock::Error& error) {
+    std::fprintf(stderr, "%s\n", error.what());
+    return 503;  // for example, Cancelled, LeaseLost or Unavailable
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "%s\n", error.what());
+    return 500;
+  }
+}
+
+/// Stands in for an HTTP server that receives SIGTERM in the middle of a request.
+void serve(const std::stop_token& stop, const Documents& documents) {
+  const auto slow_change = [&](const std::string&) {
+    kill(getpid(), SIGTERM);
+    while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);
+    return "finished";
+  };
+  const int status = handle(documents, 1, slow_change, stop);
+  std::printf("request in flight: %d\n", status);
+  if (status != 200) kill(getpid(), SIGTERM);  // the example must exit after an error too
+
+  const auto late_change = [](const std::string&) { return "too late"; };
+  std::printf("request after SIGTERM: %d\n", handle(documents, 1, late_change, stop));
 }
 
 }  // namespace
 
 int main() {
-  // Before the first thread begins, so that no thread is interrupted and sigwait() gets the signal.
-  sigset_t ending;
-  sigemptyset(&ending);
-  sigaddset(&ending, SIGTERM);
-  sigaddset(&ending, SIGINT);
-  pthread_sigmask(SIG_BLOCK, &ending, nullptr);
+  // Block the signals before the first thread starts, so that sigwait() receives them.
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGTERM);
+  sigaddset(&signals, SIGINT);
+  pthread_sigmask(SIG_BLOCK, &signals, nullptr);
 
-  const auto client = memcachedlock::MemcachedClient::from_environment();
-  std::jthread worker([&](const std::stop_token& stop) { export_orders(client, stop); });
+  auto options = memcachedlock::options_from_environment();
+  options.restart_window = 10s;  // the longest lease in use
+  const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
+
+  // On a new memcached, wait for the restart guard before accepting requests.
+  memcachedlock::Lock startup(client, "documents/startup", lock_options);
+  if (startup.try_lock_for(20s)) startup.unlock();
+
+  std::filesystem::create_directory("documents");
+  const Documents documents(client, "documents");
+  std::jthread server(serve, std::cref(documents));
+
   int signal = 0;
-  sigwait(&ending, &signal);
-  worker.request_stop();
-  worker.join();
-
-  memcachedlock::Lock next(client, "orders/export");  // as another process would
-  std::printf("free at once: %d\n", next.try_lock_for(5s) ? 1 : 0);
+  sigwait(&signals, &signal);
+  server.request_stop();
+  server.join();  // lets the holders finish and release their locks
+  std::printf("document: %s\n", documents.read(1).c_str());
 }
 
 // Prints:
-// a piece of work
-// which is finished
-// free at once: 1
+// request in flight: 200
+// request after SIGTERM: 503
+// document: finished
