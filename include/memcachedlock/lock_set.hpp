@@ -44,9 +44,9 @@ class LockRef;
 /// with std::lock_guard, std::unique_lock and std::shared_lock. Threads may share a set, which has
 /// the same states as a BasicLock. The observer receives events for each key.
 ///
-/// Up to 256 uncontended keys on the same server, or about 50 of the longest keys, are acquired in
-/// one round trip. With LockOptions::majority, the keys are acquired one at a time. See
-/// `guide/lock-modes.md`.
+/// Up to 256 short, uncontended keys on the same server, or about 50 of the longest, are acquired
+/// in one round trip. Keys are acquired one at a time if they have other holders, or with
+/// LockOptions::majority. See `guide/lock-modes.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
   /// The maximum number of keys in a set.
@@ -144,7 +144,8 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
 
   /// Releases all keys, and reports any error to the observer instead of throwing.
   ///
-  /// Like BasicLock::unlock(), it may return before the servers have processed the releases.
+  /// Like BasicLock::unlock(), it may return before the servers have processed the releases. It
+  /// waits if keys are contended, or if more than 32 are on one server.
   void unlock() noexcept;
   /// Releases all keys, waits for the servers' responses, and returns the worst result.
   ///

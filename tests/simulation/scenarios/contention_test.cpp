@@ -4,6 +4,7 @@
 #include <memcachedlock/transaction.hpp>
 
 #include "scenario.hpp"
+#include "support/contains.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/lock_once.hpp"
 #include "support/lock_types.hpp"
@@ -15,10 +16,11 @@ namespace {
 using Client = mcl::MemcachedClient;
 using Keys = std::vector<std::string>;
 
-/// Counts the round trips of the scenario's own thread.
+/// Counts the round trips of the scenario's own thread, and the losses of all threads.
 struct RoundTrips final : mcl::Observer {
   void on_event(const mcl::Event& event) override {
     if (event.kind == mcl::EventKind::acquired) since_last_key = 0;
+    if (event.kind == mcl::EventKind::lost) ++losses;
   }
   void on_round_trip(std::string_view /*server*/, std::chrono::nanoseconds /*time*/) override {
     if (std::this_thread::get_id() != thread) return;
@@ -27,6 +29,7 @@ struct RoundTrips final : mcl::Observer {
   }
 
   std::thread::id thread = std::this_thread::get_id();
+  int losses = 0;
   int total = 0;
   int since_last_key = 0;
 };
@@ -90,6 +93,17 @@ TEST_P(Contended, SetExtendsItsLeasesOnlyAfterALongWait) {
   mcl::with_zlock<Conflict>(client, keys, [&] { EXPECT_EQ(round_trips->since_last_key, 0); })();
 }
 
+TEST_P(Contended, SetWithALongLeaseNoticesAKeyThatWasEvictedDuringItsWait) {
+  lock_elsewhere("b", 400ms);
+  const std::jthread evicting([&] {
+    sim::sleep(100ms);
+    (void)server.ask("delete memcachedlock:a");
+  });
+  mcl::LockSet set(client, {"a", "b"}, {.timeout = 1h});
+  set.lock();
+  EXPECT_EQ(set.release(), mcl::Release::released);
+}
+
 TEST_P(Contended, SetThatWaitedLengthensAReenteredLease) {
   lock_elsewhere("b", 30ms);
   mcl::RLock outer(client, "a", {.timeout = 10s});
@@ -117,15 +131,20 @@ TEST_P(Contended, KeysThatAreFreeAgainTakeOneRoundTrip) {
   EXPECT_TRUE(set.try_lock());
 }
 
-TEST_P(Contended, KeyThatALocalThreadHasReleasedTakesOneRoundTrip) {
-  const std::jthread holder([&] {
-    mcl::LockSet set(client, numbered_keys(40));
-    const std::lock_guard guard(set);
-    sim::sleep(20ms);
-    round_trips->total = 0;
-  });
-  sim::sleep(10ms);
-  mcl::with_lock(client, "0", [&] { EXPECT_EQ(round_trips->total, 1); })();
+// A holder hands the key off, unless its client uses the other mode.
+TEST_P(Contended, KeyThatALocalThreadHasReleasedTakesAtMostOneRoundTrip) {
+  for (const bool best_effort : {false, true}) {
+    sim::sleep(2s);
+    const std::jthread holder([&] {
+      mcl::LockSet set(Client(server.address(), {.best_effort = best_effort}), numbered_keys(40));
+      const std::lock_guard guard(set);
+      sim::sleep(40ms);
+      round_trips->total = 0;
+    });
+    sim::sleep(30ms);
+    mcl::with_lock(client, "0",
+                   [&] { EXPECT_EQ(round_trips->total, best_effort == GetParam() ? 0 : 1); })();
+  }
 }
 
 TEST_P(Contended, SetRequestsNoLaterKeyWhileALocalThreadIsAhead) {
@@ -136,6 +155,17 @@ TEST_P(Contended, SetRequestsNoLaterKeyWhileALocalThreadIsAhead) {
               EXPECT_FALSE(mcl::LockSet(client, {"a", "b"}).try_lock_for(50ms));
             }),
             0);
+}
+
+TEST_P(Contended, SetThatBypassesTheLocalQueueRequestsItsKeysTogether) {
+  mcl::RLock outer(client, "0");
+  outer.lock();
+  const std::jthread waiter([&] { lock_once(mcl::Lock(client, "0")); });
+  sim::sleep(10ms);
+  round_trips->total = 0;
+  mcl::with_rlock(
+      client, [] { return numbered_keys(8); }, [&] { EXPECT_EQ(round_trips->total, 1); })();
+  outer.unlock();
 }
 
 TEST_P(Contended, KeysOfASetAreReleasedTogether) {
@@ -218,6 +248,119 @@ TEST_P(Contended, SetReportsAKeyThatAnotherApplicationHasOverwritten) {
   others.back().kill();
   (void)server.ask("set memcachedlock:b 0 0 1\r\nx");
   EXPECT_EQ(set.release(), mcl::Release::lost);
+}
+
+TEST_P(Contended, SetWarnsOfABrokenKeyWhoseWaiterHasAnnouncedItself) {
+  mcl::LockSet set(client, {"a", "b"});
+  set.lock();
+  for (const char* key : {"a", "b"}) lock_elsewhere(key, 1s);
+  (void)mcl::break_lock(client, mcl::inspect(client, "b").value());
+  set.unlock();
+  EXPECT_EQ(round_trips->losses, 1);
+}
+
+TEST_P(Contended, SetWarnsOfAnEvictedKeyForWhichALocalThreadWaits) {
+  mcl::LockSet set(client, {"a", "b"});
+  set.lock();
+  const std::jthread first([&] { lock_once(mcl::Lock(client, "a")); });
+  const std::jthread second([&] { lock_once(mcl::Lock(client, "b")); });
+  sim::sleep(10ms);
+  (void)server.ask("delete memcachedlock:b");
+  set.unlock();
+  EXPECT_EQ(round_trips->losses, 1);
+}
+
+TEST_P(Contended, SetWithUnexposedLeasesReadsFirstOnlyAfterALapse) {
+  const auto keys = [] { return Keys{"a", "b"}; };
+  mcl::with_zlock<Conflict>(client, keys, [&] {
+    for (const std::string& key : keys()) lock_elsewhere(key, 1ms);
+    round_trips->total = 0;
+  })();
+  EXPECT_EQ(round_trips->total, 1);
+  others.clear();
+
+  const sim::Process stalled([&] {
+    const Client own_client = new_client(round_trips);
+    lock_once(mcl::Lock(own_client, "first"));
+    mcl::with_zlock<Conflict>(own_client, keys, [] { sim::this_process::pause(2s); })();
+  });
+  sim::sleep(20ms);
+  for (const std::string& key : keys()) lock_elsewhere(key, 1ms);
+  stalled.join();
+  EXPECT_EQ(round_trips->losses, 2);
+}
+
+TEST_P(Contended, SetReportsNoLossIfItsAppendReachesTheNextHolder) {
+  mcl::LockSet set(client, numbered_keys(3));
+  set.lock();
+  server.delay_after("cas", 100ms);
+  const std::jthread next([&] {
+    sim::sleep(10ms);
+    lock_elsewhere("0", 1s);
+  });
+  EXPECT_EQ(set.release(), mcl::Release::released);
+}
+
+TEST_P(Contended, SetReportsNoLossIfItsReleaseIsSentAgain) {
+  mcl::LockSet set(client, {"a", "b"});
+  set.lock();
+  for (const char* key : {"a", "b"}) lock_elsewhere(key, 1ms);
+  EXPECT_TRUE(set.extend());
+  bool has_dropped_response = false;
+  server.lets_pass = [&, host = &sim::this_host()](const sim::Host& sender) {
+    const bool is_released = contains(server.get("memcachedlock:b"), " -");
+    if (&sender != host || !is_released || std::exchange(has_dropped_response, true)) return true;
+    sim::sleep(300ms);
+    lock_elsewhere("a", 1s);
+    return false;
+  };
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_TRUE(has_dropped_response);
+  others.clear();
+  server.lets_pass = [](const sim::Host&) { return true; };
+}
+
+TEST_P(Contended, SetSendsNoStaleCasIdAfterARestart) {
+  mcl::LockSet set(client, numbered_keys(40), {.restart_guard = mcl::RestartGuard::off});
+  set.lock();
+  server.restart();
+  sim::sleep(5s);
+  for (const std::string& key : numbered_keys(40))
+    (void)server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
+  set.unlock();
+  EXPECT_EQ(server.counted({"cas_badval"}), 0);
+}
+
+TEST_P(Contended, SetReclaimsItsKeysIfTheReleaseFindsAFlush) {
+  mcl::LockSet set(client, numbered_keys(3));
+  set.lock();
+  (void)server.ask("flush_all");
+  EXPECT_EQ(set.release(), GetParam() ? mcl::Release::lost : mcl::Release::released);
+}
+
+TEST_P(Contended, SetIsUnlockedInOneRoundTripWhileAllConnectionsAreInUse) {
+  const Client busy(server.address(),
+                    {.connections = 1, .observer = round_trips, .best_effort = GetParam()});
+  lock_once(mcl::Lock(busy, "first"));
+  mcl::LockSet set(busy, numbered_keys(20));
+  set.lock();
+  std::deque<std::jthread> threads;
+  for (const char* key : {"a", "b", "c"}) {
+    threads.emplace_back([&, key](const std::stop_token& stop) {
+      while (!stop.stop_requested()) (void)mcl::inspect(busy, key);
+    });
+  }
+  sim::sleep(3ms);
+  EXPECT_LT(sim::time_of([&] { set.unlock(); }), 3ms);
+}
+
+TEST_P(Contended, SetOfTwoUncontendedKeysIsReleasedWithoutARead) {
+  mcl::LockSet set(client, {"a", "b"});
+  sim::sleep(20ms);
+  set.lock();
+  const long reads = server.counted({"cmd_get"});
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_EQ(server.counted({"cmd_get"}), reads);
 }
 
 TEST_P(Contended, SetDeletesTheRecordsThatItsWaitersHaveLeft) {
@@ -313,6 +456,29 @@ TEST_P(Contended, OnlyTheWaitersThatWillHoldTheLockAndMustConfirmAreWoken) {
   }
 }
 
+TEST_P(Contended, WaiterThatGivesUpWakesNobody) {
+  lock_elsewhere("key", 1s);
+  lock_elsewhere("key", 1ms);
+  EXPECT_FALSE(mcl::Lock(client, "key").try_lock_for(20ms));
+  sim::sleep(10ms);
+  EXPECT_FALSE(contains(server.get("memcachedlock:key"), " ="));
+}
+
+TEST_P(Contended, HolderWithoutNotificationsSendsNoHint) {
+  mcl::Lock holder(Client(server.address(), {.notify = false, .best_effort = GetParam()}), "key");
+  holder.lock();
+  lock_elsewhere("key", 1ms);
+  others.back().pause(1s);
+  holder.unlock();
+  std::string first_command;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (first_command.empty() && key == "memcachedlock:key") first_command = command;
+  };
+  others.clear();
+  server.after_command = nullptr;
+  EXPECT_EQ(first_command, "gets");
+}
+
 TEST_P(Contended, TransactionBacksOffOnlyAfterARealConflict) {
   struct Database {
     explicit Database(sim::Time& time) : aborted_at(time) {}
@@ -380,7 +546,29 @@ TEST_P(Contended, SemaphoreUsesItsSlotsAndStarvesNoThread) {
   }
   sim::sleep(duration);
   const auto slots_in_use = calls * work_time / duration;
-  EXPECT_GE(slots_in_use, 35);
+  EXPECT_GE(slots_in_use, 40 - 5 * round_trips_of_release());
+}
+
+// Each call needs one write to acquire and one to release, unless it has to withdraw or confirm.
+TEST_P(Contended, SemaphoreOfSeveralProcessesWastesFewWrites) {
+  sim::faults.latency = 400us;
+  int appends = 0;
+  server.after_command = [&](std::string_view command, auto) {
+    appends += command == "append" ? 1 : 0;
+  };
+  const auto compete = [&] {
+    const auto call = mcl::with_lock(new_client(), "key", [] { sim::sleep(3ms); }, {.slots = 16});
+    std::vector<std::jthread> threads(16);
+    for (std::jthread& thread : threads) {
+      thread = std::jthread([&] {
+        for (int round = 0; round < 15; ++round) call();
+      });
+    }
+  };
+  for (int process = 0; process < 4; ++process) others.emplace_back(compete);
+  others.clear();
+  server.after_command = nullptr;
+  EXPECT_LT(appends / (4.0 * 16 * 15), 3.2);
 }
 
 INSTANTIATE_TEST_SUITE_P(, Contended, testing::Bool(),

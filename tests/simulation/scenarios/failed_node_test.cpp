@@ -481,6 +481,30 @@ TEST_F(BestEffortProxy, AFailedReleaseIsRetestedAmongManyFailedAcquires) {
   EXPECT_EQ(record("bad"), "");
 }
 
+TEST_F(BestEffortProxy, AHungNodeDoesNotKeepTheContendedKeysOfASetLocked) {
+  for (const bool is_failure_known : {false, true}) {
+    const auto proxied = proxy_client();
+    mcl::LockSet set(proxied, {"a1", "a2", fmt::format("bad-{}", is_failure_known)});
+    set.lock();
+    sim::Time acquired_at{};
+    std::deque<sim::Process> waiters;
+    for (const char* key : {"a1", "a2"}) {
+      waiters.emplace_back(
+          [&, key] { mcl::with_lock(new_client(), key, [&] { acquired_at = sim::now(); })(); });
+    }
+    sim::sleep(50ms);
+    EXPECT_TRUE(set.extend());
+    time_to_fail = 400ms;
+    EXPECT_FALSE(is_failure_known && runs_locked(proxied, "bad"));
+
+    const sim::Time released_at = sim::now();
+    EXPECT_EQ(set.release(), Release::unavailable);
+    waiters.clear();
+    EXPECT_LT(acquired_at - released_at, is_failure_known ? 20ms : 420ms);
+    recover();
+  }
+}
+
 TEST_F(BestEffortProxy, ContentionIsNotReportedAsAnUnresponsiveServer) {
   const sim::Process holder([&] {
     mcl::Lock lock(new_client(), "key", {.renew = true});

@@ -352,6 +352,17 @@ TEST_F(Notifications, AHolderThatNeverWaitedNotifiesTheNext) {
   append(" -next.1");
 }
 
+TEST_F(Notifications, AReaderThatIsNotTheLastOneSendsNoHint) {
+  const Spy spy;
+  mcl::Lock reader(client, "key", {.mode = mcl::Mode::shared});
+  reader.lock();
+  append(" ?" + std::regex_replace(spy.entry("other.1", time_in(3'600)), std::regex(":x:"), ":s:"));
+  EXPECT_EQ(reader.release(), mcl::Release::released);
+  EXPECT_FALSE(mcl::Lock(client, "key").try_lock_for(20ms));
+  EXPECT_EQ(spy.receive(), "mcl-queue1 other.1");
+  append(" -other.1");
+}
+
 // Promise: a message has no other waiter's acquisition id, because another program may have the
 // port of a waiter that has died.
 TEST_F(Notifications, AMessageHasOnlyItsReceiversToken) {

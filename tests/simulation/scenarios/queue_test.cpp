@@ -527,8 +527,8 @@ TEST_P(Queue, AFullRecordIsNoObstacle) {
 }
 
 // Promise: a waiter outside a full queue polls about as rarely as those inside, even while the
-// queue advances. It gets in although another client takes each vacancy at once.
-TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyAndGetsIn) {
+// queue advances.
+TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarely) {
   mcl::Lock holder(client(), "key", {.timeout = 6s, .renew = true});
   holder.lock();
   const auto append = [&](const std::string& ops) {
@@ -537,7 +537,7 @@ TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyAndGetsIn) {
   const auto join = [&](int number) {
     append(" ?w." + std::to_string(number) + ":x:30000:0:0:1:-:-@elsewhere:1:1");
   };
-  for (int number = 0; number < 210; ++number) join(number);
+  for (int number = 0; number < 200; ++number) join(number);
   const sim::Process waiter([&] { lock_once(mcl::Lock(client(), "key")); });
   sim::sleep(5s);
   int reads = 0;
@@ -551,17 +551,36 @@ TEST_P(Queue, AWaiterOutsideAFullQueuePollsRarelyAndGetsIn) {
   reads = 0;
   for (int number = 0; number < 10; ++number, sim::sleep(200ms)) {
     append(" -w." + std::to_string(number));
-    join(210 + number);
+    join(200 + number);
   }
   EXPECT_LE(reads, 8);
-  EXPECT_EQ(sim::waiters(server), 210);
-
-  // A client that rejoins is turned away until fewer than 200 are waiting.
-  append(" -w.10");
-  sim::sleep(510ms);
-  EXPECT_EQ(sim::waiters(server), 210);
   server.after_command = nullptr;
   waiter.kill();
+}
+
+TEST_P(Queue, AHolderLeavesItsVacancyToAWaiterOutsideAFullQueue) {
+  for (const int queued : {199, 200}) {
+    const std::string key = std::to_string(queued);
+    mcl::Lock holder(client(), key);
+    holder.lock();
+    std::string joins;
+    for (int number = 0; number < queued; ++number)
+      joins += " ?w." + std::to_string(number) + ":x:30000:0:0:1:-:-@elsewhere:1:1";
+    server.ask("append memcachedlock:" + key + " 0 0 " + std::to_string(joins.size()) + "\r\n" +
+               joins);
+    const sim::Process outsider([&] {
+      if (queued == 200) lock_once(mcl::Lock(client(), key, {.note = "outsider"}));
+    });
+    sim::sleep(2s);
+
+    EXPECT_EQ(holder.release(), mcl::Release::released);
+    const std::jthread rejoining([&] { EXPECT_FALSE(holder.try_lock_for(1s)); });
+    sim::sleep(queued == 200 ? 600ms : 10ms);
+    EXPECT_EQ(sim::waiters(server, key), queued);
+    EXPECT_EQ(server.get("memcachedlock:" + key).find("outsider") != std::string::npos,
+              queued == 200);
+    outsider.kill();
+  }
 }
 
 // Promise: another member of a named owner can join the holder although a client waits. Both have

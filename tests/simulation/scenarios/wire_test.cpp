@@ -86,12 +86,12 @@ TEST_F(Wire, AFailedAcquireAndItsPolls) {
   holder.lock();
   mcl::Lock lock(client, "key");
   const auto wait = [&] { EXPECT_FALSE(lock.try_lock_for(20ms)); };
-  // Each poll is one `gets`. They are left out, because their number depends on the seed.
-  const std::regex polls("(gets memcachedlock:key\n)+");
-  EXPECT_EQ(std::regex_replace(sent_by(wait), polls, ""),
-            "add memcachedlock:key 0 TTL SIZE noreply\n"
-            "mcl2 EXPIRY +TOKEN:x:30000:END:0:SINCE:-:-@PLACE\n"
-            "gets memcachedlock:key memcachedlock:^server\n");
+  // Behind a holder in this process, the poll tries to create the record, like the first request.
+  const std::string attempt =
+      "add memcachedlock:key 0 TTL SIZE noreply\n"
+      "mcl2 EXPIRY +TOKEN:x:30000:END:0:SINCE:-:-@PLACE\n"
+      "gets memcachedlock:key memcachedlock:^server\n";
+  EXPECT_EQ(sent_by(wait), attempt + attempt);
 }
 
 TEST_F(Wire, ANamedOwner) {

@@ -61,7 +61,7 @@ class JointAcquire {
   /// An asynchronous acquire must retry immediately, but in the thread pool of server(), so that an
   /// unresponsive server delays only its own pool.
   struct RetryNow {};
-  using Result = std::variant<Acquired, Contended, BlockedByGuard, CompactionDelay, Busy, RetryNow>;
+  using Result = std::variant<Acquired, Contended, BlockedByGuard, JoinDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread of this process has passed
   /// the lock directly to this acquire (`handed_off`), accepts that lock instead (see
   /// Contender::accept_handoff()).

@@ -110,7 +110,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_first_server_result(
   }
   if (const auto* const blocked_by_guard = std::get_if<BlockedByGuard>(&attempt))
     return *blocked_by_guard;
-  if (const auto* const delay = std::get_if<CompactionDelay>(&attempt)) return *delay;
+  if (const auto* const delay = std::get_if<JoinDelay>(&attempt)) return *delay;
   if (auto* const needs_second_server = std::get_if<NeedsSecondServer>(&attempt)) {
     first_server_grant_ = std::move(*needs_second_server);
   } else if (const auto* const redirect = std::get_if<NeedsOtherServerFirst>(&attempt)) {

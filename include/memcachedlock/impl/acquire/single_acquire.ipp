@@ -251,7 +251,7 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
 
   if (const auto* const blocked_by_guard = std::get_if<BlockedByGuard>(&result))
     return wait_for_restart_guard(*blocked_by_guard);
-  if (const auto* const delay = std::get_if<CompactionDelay>(&result)) {
+  if (const auto* const delay = std::get_if<JoinDelay>(&result)) {
     const bool delay_ends_before_deadline =
         delay->until < wait().deadline.value_or(Clock::time_point::max());
     return delay_ends_before_deadline ? pause_for(delay->until - Clock::now())

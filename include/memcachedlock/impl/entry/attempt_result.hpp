@@ -25,7 +25,8 @@ struct BlockedByGuard {
 
 /// The lock's item has accumulated many log operations. The caller must pause until `until`, so
 /// that another client can compact the item without a conflicting write.
-struct CompactionDelay {
+/// A process that has just left a full queue pauses in the same way.
+struct JoinDelay {
   Clock::time_point until;
 };
 
@@ -50,7 +51,7 @@ struct NeedsOtherServerFirst {
 /// same memcached instance. The lock is already held there, so there is nothing more to acquire.
 struct SameServer {};
 
-using AttemptResult = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay,
-                                   NeedsSecondServer, NeedsOtherServerFirst, SameServer>;
+using AttemptResult = std::variant<Granted, Contended, BlockedByGuard, JoinDelay, NeedsSecondServer,
+                                   NeedsOtherServerFirst, SameServer>;
 
 }  // namespace memcachedlock::detail

@@ -82,7 +82,7 @@ class Contender {
   /// already have an entry, if the queue was full at the last read, or if a thread of this process
   /// held the lock then.
   [[nodiscard]] bool may_write_new_entry() const noexcept;
-  std::optional<CompactionDelay> take_compaction_delay();
+  std::optional<JoinDelay> take_join_delay();
   /// Processes a response, and sends further requests until the result of try_acquire() is known.
   /// `grant_kind` is reported if a response reveals our grant.
   AttemptResult process_response(Response response, GrantKind grant_kind = GrantKind::polled);
@@ -135,13 +135,12 @@ class Contender {
   Cohort cohort_;                   // counts handoffs between threads of this process
 
   bool was_unbounded_in_last_read_ = false;  // see LeaseInputs::was_unbounded
-  bool has_waited_for_room_ = false;         // an earlier attempt found the queue full
   LastReadResult last_read_result_ = LastReadResult::none;
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
   // append failed because the item is full.
   std::uint64_t cas_id_before_enqueue_ = 0;
   QueueJoinPolicy queue_join_policy_;
-  bool may_delay_for_compaction_;  // the acquire may still pause once to let others compact the log
+  bool may_delay_join_;  // the acquire may still pause once before it joins
 };
 
 /// While the server list changes, a key must be locked at both its old and its new server. Given a

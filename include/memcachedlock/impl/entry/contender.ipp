@@ -43,13 +43,6 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// The maximum number of waiters in a record, which must stay short because every poll reads it. A
-// client that finds the queue full polls without joining.
-constexpr std::size_t max_queued_waiters = 200;
-// Further places for the clients that have found the queue full. They poll slowly, so they would
-// otherwise lose every vacancy to a holder that rejoins right after its release.
-constexpr std::size_t overflow_places = 10;
-
 // If at least this much of its wait timeout remains, a waiter joins the queue even when the typical
 // hold time suggests that the grant will come too late, because the holders may release sooner than
 // usual.
@@ -125,7 +118,7 @@ Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Wai
     : entry_(std::move(lock_request), std::move(wake)),
       home_servers_(routed_lock()),
       expired_entries_(routed_lock()),
-      may_delay_for_compaction_(wait_mode != WaitMode::no_wait) {}
+      may_delay_join_(wait_mode != WaitMode::no_wait) {}
 
 // A single attempt to acquire the lock
 
@@ -165,7 +158,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     if (auto response = entry_.confirm_if_hinted())
       return process_response(*std::move(response), GrantKind::notified);
 
-    if (const auto pause = take_compaction_delay()) return *pause;
+    if (const auto pause = take_join_delay()) return *pause;
     return process_response(send_first_request());
   } catch (const std::exception& error) {
     entry_.clean_up_after_error(error);
@@ -211,13 +204,15 @@ bool Contender::may_write_new_entry() const noexcept {
 
 /// Returns a delay if the lock's log has grown too long, at most once per acquire. Compacting the
 /// log needs a `cas`, which would keep failing if new clients appended their entries without a
-/// pause.
-std::optional<CompactionDelay> Contender::take_compaction_delay() {
-  if (!may_write_new_entry() || !may_delay_for_compaction_) return std::nullopt;
-  may_delay_for_compaction_ = false;
-  const auto pause = spec().stats.take_compaction_delay();
+/// pause. A process that has just left a full queue also pauses, so that the clients that are
+/// polling for a place get its vacancy.
+std::optional<JoinDelay> Contender::take_join_delay() {
+  if (!may_write_new_entry() || !may_delay_join_) return std::nullopt;
+  may_delay_join_ = false;
+  const auto pause =
+      spec().stats.take_compaction_delay() + spec().stats.rejoin_delay(spec().key_hash);
   if (pause.count() <= 0) return std::nullopt;
-  return CompactionDelay{Clock::now() + pause};
+  return JoinDelay{Clock::now() + pause};
 }
 
 /// Each iteration examines one response, and either returns a result or sends one more request.
@@ -434,8 +429,7 @@ bool Contender::can_join_current_holders(const Record& record) const {
 
 void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {
   const bool is_record_full = !state.position && record.entries.size() >= max_record_entries;
-  const std::size_t places = max_queued_waiters + (has_waited_for_room_ ? overflow_places : 0);
-  state.is_full = is_record_full || state.position.value_or(record.waiters()) >= places;
+  state.is_full = is_record_full || state.position.value_or(record.waiters()) >= max_queued_waiters;
   state.is_held_by_local_thread = queue_join_policy_.is_in_local_queue &&
                                   will_wake_local_waiters(record.entries.front(), spec());
   state.may_queue = may_queue();
@@ -494,7 +488,6 @@ Contended Contender::report_contention(Record record, const AcquireState& state,
 
   const bool is_notifiable = state.position && entry_.queue_wait().is_notifiable();
   Contended result{contention_of(record, state, Clock::now() - response.sent_at, is_notifiable)};
-  if (result.contention.is_queue_full && may_queue()) has_waited_for_room_ = true;
   result.contention.latest_poll_time = expired_entries_.decision().latest_poll_time;
   entry_.note_contended(std::move(record), response.snapshot.lock->cas);
   return result;

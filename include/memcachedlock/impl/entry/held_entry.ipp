@@ -70,8 +70,7 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot) {
     entry.cas = snapshot.lock->cas;
     if (entry.record.includes(entry.acquisition_id)) return true;
 
-    entry.lock->stats.note_record_size(entry.record);
-    entry.lock.server().notifier().notify_holders(entry.record, snapshot);
+    announce_removal(entry.lock.server(), entry.lock->key, entry.record, snapshot);
     was_lost =
         !was_removal_sent || (was_only_appended && entry.record.was_present_at_release == false &&
                               !snapshot.is_write_in_doubt);

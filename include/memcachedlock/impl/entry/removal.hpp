@@ -55,6 +55,11 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
 [[nodiscard]] std::string release_log_ops(const Key& key, const Record& record,
                                           const std::string& acquisition_id);
 
+/// Notifies the waiters that hold the lock now that our entry has left `record`, and updates the
+/// key's statistics.
+void announce_removal(Server& server, const Key& key, const Record& record,
+                      const Snapshot& snapshot);
+
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.
 void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas);

@@ -109,9 +109,7 @@ class EntryRemover {
       return std::nullopt;
     }
 
-    // The next waiter may hold the lock now, so notify it.
-    KeyStats::of(key_).note_record_size(*current_record);
-    server_.notifier().notify_holders(*current_record, snapshot);
+    announce_removal(server_, key_, *current_record, snapshot);
     clean_up_record(server_, key_, *current_record, cas_);
 
     // Decide whether we still held the lock. We did if the log shows that our removal operation
@@ -170,6 +168,15 @@ std::string release_log_ops(const Key& key, const Record& record,
   if (record.holds(acquisition_id) && hold.typical.count() != 0)
     append_hold_stats_op(log_ops, hold);
   return log_ops;
+}
+
+void announce_removal(Server& server, const Key& key, const Record& record,
+                      const Snapshot& snapshot) {
+  server.notifier().notify_holders(record, snapshot);
+  KeyStats& stats = KeyStats::of(key);
+  stats.note_record_size(record);
+  if (record.waiters() + 1 >= max_queued_waiters)
+    stats.note_left_full_queue(std::hash<std::string>{}(key.item()));
 }
 
 void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas) {

@@ -44,17 +44,18 @@ KeyRelease plan_release(ReleaseCall& call, Await await) {
 
   // An append shows whether the entry had lasted, unless the record is gone. In best-effort mode,
   // that may mean an eviction, which matters if code relies on the lease.
-  const Demand demand = demand_for(entry);
-  const bool expects_others = is_unlock ? demand != Demand::none : !entry.is_only_entry();
+  const bool expects_others = !entry.is_only_entry() || (is_unlock && entry.has_waiter());
   const bool must_detect_eviction =
       entry.lock->cluster->options().best_effort && !call.replica->renewal_policy().is_unexposed();
   const bool reads_first =
       !expects_others || must_detect_eviction || entry.has_provisional_lease_expired();
-  return {
-      .call = &call, .batched = {&entry, reads_first}, .demand = demand, .needs_response = true};
+  return {.call = &call,
+          .batched = {&entry, reads_first},
+          .demand = demand_for(entry),
+          .needs_response = true};
 }
 
-/// A batch waits for its response and hands no key off, so a small set uses one only if several
+/// A batch waits for its response and delays handoffs, so a small set uses one only if several
 /// keys are in demand. Recent demand counts, because a new waiter's datagram may still be in
 /// flight, but it does not outweigh a handoff.
 bool needs_batch(std::span<const KeyRelease> keys) {
@@ -74,7 +75,13 @@ void release_in_one_batch(std::span<KeyRelease> keys) {
     const LockedEntries locked(entries);
     release_together(releases);
   } catch (const std::exception& error) {
-    for (const KeyRelease& key : keys) {
+    for (std::size_t index = 0; index < keys.size(); ++index) {
+      // A contended key that was only read may be on a healthy node, so it is released
+      // individually.
+      const KeyRelease& key = keys[index];
+      if (is_instance_of<NodeUnavailable>(error) && key.is_contended() &&
+          releases[index].reads_first)
+        continue;
       key.call->outcome = Release::unavailable;
       key.call->error = text_or_out_of_memory(
           [&] { return message_for(key.call->replica->spec().key.text(), error); });
@@ -100,14 +107,21 @@ void release_set(std::span<ReleaseCall> calls, Await await) noexcept try {
     std::erase_if(keys, is_chosen);
   };
 
-  if (!needs_batch(keys)) {
+  // One key on a failed node behind a proxy would fail the whole batch.
+  Server& server = calls.front().replica->routed_lock().server();
+  if (!needs_batch(keys) || server.node_failures().is_any_recent()) {
     // While all connections are in use, every removal waits for its response.
-    if (!calls.front().replica->routed_lock().server().is_busy())
+    if (!server.is_busy())
       release_individually([](const KeyRelease& key) { return !key.needs_response; });
     release_individually([](const KeyRelease& key) { return key.is_contended(); });
     // Two deletions take no more round trips than a batch that reads first.
     if (keys.size() <= 2) return;
   }
+
+  // A handoff is faster than reading and releasing the key for a local thread to acquire it again.
+  std::erase_if(keys, [](const KeyRelease& key) {
+    return key.demand == Demand::local_thread && key.batched.reads_first;
+  });
 
   // ThreadSanitizer aborts if a thread holds 64 mutexes.
   const auto key_of = [](const KeyRelease& key) -> const Key& {

@@ -22,9 +22,11 @@ bool is_lease_partly_used(const KeyHold& key) {
   const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
+  // The extension also reveals a key that was broken or evicted, so a long lease may not age more.
+  const auto tolerated_age =
+      std::min(max_lease_shortfall(lease_length), std::chrono::milliseconds(300));
   return lease_length - key.lease->remaining() >
-         std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
-                                   lease_length / 2);
+         std::min<Clock::duration>(tolerated_age + round_trip_allowance, lease_length / 2);
 }
 
 /// Only a fail-closed lock guarantees a full lease.
@@ -33,11 +35,9 @@ bool lacks_guaranteed_lease(const KeyHold& key) {
          is_lease_partly_used(key);
 }
 
-/// A set's wait does not count against any of its leases. A reentered lease may be shorter than the
-/// set's `timeout`, whereas a new provisional lease is renewed in the background anyway.
+/// A reentered lease may be shorter than the set's `timeout`, even if it is new.
 bool needs_extension_after_wait(const KeyHold& key) {
-  if (key.kind != KeyHold::Kind::acquired) return key.is_locked();
-  return !key.lease->renewal_policy().is_provisional() && is_lease_partly_used(key);
+  return key.kind == KeyHold::Kind::acquired ? is_lease_partly_used(key) : key.is_locked();
 }
 
 }  // namespace

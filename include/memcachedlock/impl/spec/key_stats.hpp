@@ -1,6 +1,6 @@
 // Per-key statistics that this process uses as hints for choosing requests and delays. Keys whose
 // hashes collide share a KeyStats object, so a result may describe another key and must affect only
-// performance. Only the functions that take an `item_hash` detect such collisions.
+// performance. Only the functions that take a hash detect such collisions.
 //
 // A lock's *record* is the value of its memcached item. Clients append *log operations* to it, and
 // *compact* it by rewriting it without the obsolete ones.
@@ -68,6 +68,10 @@ class KeyStats {
   /// `cas` can compact a record with far too many obsolete log operations. Usually returns 0. The
   /// call resets the statistic, so each read of such a record causes at most one delay.
   [[nodiscard]] std::chrono::microseconds take_compaction_delay();
+  /// Notes that an entry of this process has left a record whose queue was full.
+  void note_left_full_queue(std::size_t key_hash);
+  /// Returns what remains of the half second that follows note_left_full_queue() for this key.
+  [[nodiscard]] std::chrono::milliseconds rejoin_delay(std::size_t key_hash) const;
   /// Notes the server list (LockSpec::server_list_hash) with which this process last held the lock.
   void note_holder_server_list(std::size_t server_list_hash);
   [[nodiscard]] bool was_held_with_server_list(std::size_t server_list_hash) const;
@@ -88,6 +92,7 @@ class KeyStats {
   // object.
   std::atomic<std::uint64_t> item_hash_and_capacity_{0};
   std::atomic<std::uint64_t> item_hash_and_record_seen_ms_{0};
+  std::atomic<std::uint64_t> key_hash_and_left_full_queue_ms_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -11,16 +11,17 @@ namespace memcachedlock::detail {
 namespace {
 
 using std::chrono::microseconds;
+using std::chrono::milliseconds;
 using std::chrono::nanoseconds;
 
 // How long an observation, such as contention, remains valid.
-constexpr nanoseconds hint_lifetime = std::chrono::seconds(1);
+constexpr std::chrono::seconds hint_lifetime{1};
 
 std::int64_t now_ns() { return nanoseconds(Clock::now().time_since_epoch()).count(); }
 
 bool is_recent(const std::atomic<std::int64_t>& time_ns) {
   const auto noted_at = time_ns.load(std::memory_order_relaxed);
-  return noted_at != 0 && now_ns() - noted_at < hint_lifetime.count();
+  return noted_at != 0 && nanoseconds(now_ns() - noted_at) < hint_lifetime;
 }
 
 /// Packs 32 bits of the item's hash and `number` into one value that can be stored atomically.
@@ -34,6 +35,15 @@ std::uint64_t pack_with_item_hash(std::size_t item_hash, std::uint32_t number) {
 /// Returns the monotonic time in milliseconds, truncated to 32 bits, so it wraps around after 49
 /// days.
 std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000); }
+
+/// Returns how much of `lifetime` remains for the time that is packed with `item_hash`.
+milliseconds remaining_lifetime(const std::atomic<std::uint64_t>& packed, std::size_t item_hash,
+                                milliseconds lifetime) {
+  const std::uint64_t item_hash_and_time = packed.load(std::memory_order_relaxed);
+  const auto noted_at = static_cast<std::uint32_t>(item_hash_and_time);
+  if (item_hash_and_time != pack_with_item_hash(item_hash, noted_at)) return {};
+  return lifetime - std::min(lifetime, milliseconds(now_ms() - noted_at));
+}
 
 }  // namespace
 
@@ -104,12 +114,16 @@ void KeyStats::forget_item_is_lock_record() {
 }
 
 bool KeyStats::is_item_known_as_lock_record(std::size_t item_hash) const {
-  constexpr auto max_age = std::chrono::duration_cast<std::chrono::milliseconds>(hint_lifetime);
-  const std::uint64_t item_hash_and_time =
-      item_hash_and_record_seen_ms_.load(std::memory_order_relaxed);
-  const auto noted_at = static_cast<std::uint32_t>(item_hash_and_time);
-  return item_hash_and_time == pack_with_item_hash(item_hash, noted_at) &&
-         now_ms() - noted_at < max_age.count();
+  return remaining_lifetime(item_hash_and_record_seen_ms_, item_hash, hint_lifetime).count() > 0;
+}
+
+void KeyStats::note_left_full_queue(std::size_t key_hash) {
+  key_hash_and_left_full_queue_ms_.store(pack_with_item_hash(key_hash, now_ms()),
+                                         std::memory_order_relaxed);
+}
+
+milliseconds KeyStats::rejoin_delay(std::size_t key_hash) const {
+  return remaining_lifetime(key_hash_and_left_full_queue_ms_, key_hash, milliseconds(500));
 }
 
 void KeyStats::note_whether_had_room(std::size_t item_hash, Capacity capacity) {

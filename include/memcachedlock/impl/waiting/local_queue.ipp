@@ -68,8 +68,8 @@ struct LocalQueue::Node {
   // Whether the waiter has also joined the queue in memcached. Constant while the waiter sleeps.
   bool is_queued_in_memcached = false;
 
-  // Set when a waiter ahead has acquired the lock and left room, which allows this one one request
-  // even if it is not at the front.
+  // Set when a waiter ahead has acquired the lock and left room, which allows this waiter one
+  // request even if it is not at the front.
   bool may_poll_out_of_turn = false;
 
   void notify() const noexcept {

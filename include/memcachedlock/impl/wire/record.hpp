@@ -150,6 +150,10 @@ struct BasicEntry {
 };
 using Entry = BasicEntry<std::string>;
 
+/// The maximum number of waiters in a record, which must stay short because every poll reads it. A
+/// client that finds the queue full polls without joining.
+constexpr std::size_t max_queued_waiters = 200;
+
 /// The holders and waiters of a lock, as its item in memcached describes them:
 ///   mcl2 EXPIRY OP [OP ...]
 ///   ?ENTRY            joins: holds the lock if compatible with all earlier entries, else waits
