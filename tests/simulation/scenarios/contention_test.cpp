@@ -181,10 +181,12 @@ TEST_P(Contended, KeysOfASetAreReleasedTogether) {
   }
 }
 
-TEST_P(Contended, SetWithoutWaitersIsUnlockedWithoutWaiting) {
-  mcl::LockSet set(client, numbered_keys(32));
-  set.lock();
-  EXPECT_EQ(round_trips_of([&] { set.unlock(); }), 0);
+TEST_P(Contended, SetWithoutWaitersIsUnlockedWithoutWaitingIfItIsSmall) {
+  for (const int size : {32, 33}) {
+    mcl::LockSet set(client, numbered_keys(size));
+    set.lock();
+    EXPECT_EQ(round_trips_of([&] { set.unlock(); }), size == 32 ? 0 : 1);
+  }
 }
 
 TEST_P(Contended, SetOfHotKeysLooksForWaitersThatHaveJustJoined) {
@@ -350,8 +352,9 @@ TEST_P(Contended, SetIsUnlockedInOneRoundTripWhileAllConnectionsAreInUse) {
       while (!stop.stop_requested()) (void)mcl::inspect(busy, key);
     });
   }
+  server.delay_after("gets", 4ms);  // so that the connection is in use when unlock() begins
   sim::sleep(3ms);
-  EXPECT_LT(sim::time_of([&] { set.unlock(); }), 3ms);
+  EXPECT_LT(sim::time_of([&] { set.unlock(); }), 5ms);
 }
 
 TEST_P(Contended, SetOfTwoUncontendedKeysIsReleasedWithoutARead) {
