@@ -145,7 +145,7 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
   /// Releases all keys, and reports any error to the observer instead of throwing.
   ///
   /// Like BasicLock::unlock(), it may return before the servers have processed the releases. It
-  /// waits if keys are contended, or if more than 32 are on one server.
+  /// may wait if keys are contended, or if more than 32 are on one server.
   void unlock() noexcept;
   /// Releases all keys, waits for the servers' responses, and returns the worst result.
   ///

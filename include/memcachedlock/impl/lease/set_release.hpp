@@ -7,8 +7,8 @@
 
 namespace memcachedlock::detail {
 
-/// Releases the contended keys first or together, so that their waiters do not wait for each
-/// other's round trips. The caller individually releases each key that is left without an outcome.
+/// Releases the keys in batches, or releases the only contended key before any that would delay it.
+/// The caller individually releases or hands off each key that is left without an outcome.
 void release_set(std::span<ReleaseCall> calls, Await await) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -35,7 +35,7 @@ bool lacks_guaranteed_lease(const KeyHold& key) {
          is_lease_partly_used(key);
 }
 
-/// A reentered lease may be shorter than the set's `timeout`, even if it is new.
+/// A reentered lease is always extended, because it may be shorter than the set's `timeout`.
 bool needs_extension_after_wait(const KeyHold& key) {
   return key.kind == KeyHold::Kind::acquired ? is_lease_partly_used(key) : key.is_locked();
 }
