@@ -83,12 +83,12 @@ stage_torture() {
 # The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.
 stage_prebuild_sanitizers() {
   build tsan lock_test
-  build asan simulation_test
+  build asan lock_test
 }
 stage_sanitizers() {
   stage_prebuild_sanitizers
   ctest --preset tsan -L quick -E "^Postgres|$of_one_thread|$of_no_sanitizer"
-  ctest --preset asan -R '^Simulation' -E Simulation.replay
+  ctest --preset asan -L quick -E "^Postgres|^Simulation|$of_no_sanitizer"
 }
 # --all compiles for the next two stages while earlier ones sleep.
 stage_prebuild() {
