@@ -566,8 +566,7 @@ TEST_P(Queue, AHolderLeavesItsVacancyToAWaiterOutsideAFullQueue) {
     std::string joins;
     for (int number = 0; number < queued; ++number)
       joins += " ?w." + std::to_string(number) + ":x:30000:0:0:1:-:-@elsewhere:1:1";
-    server.ask("append memcachedlock:" + key + " 0 0 " + std::to_string(joins.size()) + "\r\n" +
-               joins);
+    server.ask(fmt::format("append memcachedlock:{} 0 0 {}\r\n{}", key, joins.size(), joins));
     const sim::Process outsider([&] {
       if (queued == 200) lock_once(mcl::Lock(client(), key, {.note = "outsider"}));
     });
