@@ -357,6 +357,32 @@ TEST_P(Contended, SetIsUnlockedInOneRoundTripWhileAllConnectionsAreInUse) {
   EXPECT_LT(sim::time_of([&] { set.unlock(); }), 5ms);
 }
 
+// A release that finds its lock lost checks for a flush, and then writes the cached entry again.
+TEST_P(Contended, BatchedReleaseOfABrokenLockSurvivesAFlush) {
+  const Client busy(server.address(), {.connections = 1, .best_effort = GetParam()});
+  mcl::Lock lock(busy, "key");
+  lock.lock();
+  (void)mcl::break_lock(client, mcl::inspect(client, "key").value());
+  lock_elsewhere("key", 1s);
+  others.back().kill();
+
+  server.delay_after("gets", 4ms);
+  const std::jthread occupying([&] { (void)mcl::inspect(busy, "other"); });
+  sim::sleep(3ms);
+  int commands = 0;
+  server.after_command = [&](std::string_view /*command*/, std::string_view key) {
+    commands += key == "memcachedlock:key" ? 1 : 0;
+  };
+  server.lets_pass = [&](const sim::Host&) {
+    if (commands == 1) (void)server.ask("flush_all");
+    return true;
+  };
+  // The flush has erased all evidence of the break.
+  EXPECT_EQ(lock.release(), GetParam() ? mcl::Release::lost : mcl::Release::released);
+  EXPECT_EQ(server.get("memcachedlock:key"), "");
+  server.stop();
+}
+
 TEST_P(Contended, SetOfTwoUncontendedKeysIsReleasedWithoutARead) {
   mcl::LockSet set(client, {"a", "b"});
   sim::sleep(20ms);

@@ -130,6 +130,7 @@ struct HeldEntry {
   std::atomic<Clock::time_point> until;  ///< when the lease expires
 
   mutable Mutex mutex{Mutex::entry};
+  /// The last record that included this entry, from which a reclaim copies the entry.
   Record record MCL_GUARDED_BY(mutex);
   Cas cas MCL_GUARDED_BY(mutex);
   /// The number of writes to this entry that got no response. Any of them may still arrive and

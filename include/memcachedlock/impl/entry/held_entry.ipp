@@ -55,8 +55,16 @@ Server::Write begin_batched_request(const BatchedRelease& release) {
           .cas = entry.cas};
 }
 
-/// Updates the entry's cached record, and returns whether the entry needs another request.
-bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot) {
+/// A record that a holder has left, and that may need to be deleted or compacted.
+struct VacatedRecord {
+  const Key* key;
+  Record record;
+  Cas cas;
+};
+
+/// Returns whether the entry is still in its record, and so needs another request.
+bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
+                            std::vector<VacatedRecord>& vacated_records) {
   HeldEntry& entry = *release.entry;
   entry.mutex.assert_held();
   if (entry.cache_generation.may_have_ended_before(snapshot)) return false;
@@ -66,14 +74,16 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot) {
   const bool was_only_appended = !may_delete_record(entry);
   bool was_lost = !was_removal_sent || snapshot.lock;  // An unreadable item is not ours.
   if (auto record = parse_record(snapshot.lock, entry.acquisition_id)) {
-    entry.record = *std::move(record);
-    entry.cas = snapshot.lock->cas;
-    if (entry.record.includes(entry.acquisition_id)) return true;
+    if (record->includes(entry.acquisition_id)) {
+      entry.record = *std::move(record);
+      entry.cas = snapshot.lock->cas;
+      return true;
+    }
 
-    announce_removal(entry.lock.server(), entry.lock->key, entry.record, snapshot);
+    announce_removal(entry.lock.server(), entry.lock->key, *record, snapshot);
     was_lost =
-        !was_removal_sent || (was_only_appended && entry.record.was_present_at_release == false &&
-                              !snapshot.is_write_in_doubt);
+        !was_removal_sent || (was_only_appended && was_gone_before_append(*record, snapshot));
+    vacated_records.push_back({&entry.lock->key, *std::move(record), snapshot.lock->cas});
   }
   release.outcome = was_lost ? Release::lost : Release::released;
   return false;
@@ -234,6 +244,7 @@ void release_together(std::span<BatchedRelease> releases) {
     if (!release.entry->is_reclaiming.load()) pending.push_back(&release);
   }
 
+  std::vector<VacatedRecord> vacated_records;
   for (int round_trip = 0; round_trip < 2 && !pending.empty(); ++round_trip) {
     const std::vector<BatchedRelease*> batch = std::exchange(pending, {});
     std::vector<Server::Write> requests;
@@ -243,17 +254,13 @@ void release_together(std::span<BatchedRelease> releases) {
 
     const std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
     for (std::size_t i = 0; i < batch.size(); ++i) {
-      if (finish_batched_request(*batch[i], snapshots[i])) pending.push_back(batch[i]);
+      if (finish_batched_request(*batch[i], snapshots[i], vacated_records))
+        pending.push_back(batch[i]);
     }
   }
 
   // Compact the records last, because each compaction takes a round trip of its own.
-  for (const BatchedRelease& release : releases) {
-    const HeldEntry& entry = *release.entry;
-    entry.mutex.assert_held();
-    if (!entry.record.includes(entry.acquisition_id))
-      clean_up_record(server, entry.lock->key, entry.record, entry.cas);
-  }
+  for (const auto& [key, record, cas] : vacated_records) clean_up_record(server, *key, record, cas);
 }
 
 // Members of Granted

@@ -55,6 +55,11 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
 [[nodiscard]] std::string release_log_ops(const Key& key, const Record& record,
                                           const std::string& acquisition_id);
 
+/// Returns whether the log proves that our entry was gone before we appended its removal. It does
+/// not if the removal is missing from the log (after a compaction or a flush), or if it was resent,
+/// because its first copy may have removed the entry.
+[[nodiscard]] bool was_gone_before_append(const Record& record, const Snapshot& snapshot);
+
 /// Notifies the waiters that hold the lock now that our entry has left `record`, and updates the
 /// key's statistics.
 void announce_removal(Server& server, const Key& key, const Record& record,

@@ -112,13 +112,8 @@ class EntryRemover {
     announce_removal(server_, key_, *current_record, snapshot);
     clean_up_record(server_, key_, *current_record, cas_);
 
-    // Decide whether we still held the lock. We did if the log shows that our removal operation
-    // found our entry. We cannot tell if the operation is missing from the log (after a compaction
-    // or a flush), or if it was resent, because its first copy may have removed the entry.
-    const bool log_contains_our_removal = current_record->was_present_at_release.has_value();
-    if (log_contains_our_removal && *current_record->was_present_at_release)
-      return Release::released;
-    if (snapshot.is_write_in_doubt || !log_contains_our_removal) may_have_removed_entry_ = true;
+    if (current_record->was_present_at_release == true) return Release::released;
+    if (!was_gone_before_append(*current_record, snapshot)) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
   }
 
@@ -168,6 +163,10 @@ std::string release_log_ops(const Key& key, const Record& record,
   if (record.holds(acquisition_id) && hold.typical.count() != 0)
     append_hold_stats_op(log_ops, hold);
   return log_ops;
+}
+
+bool was_gone_before_append(const Record& record, const Snapshot& snapshot) {
+  return record.was_present_at_release == false && !snapshot.is_write_in_doubt;
 }
 
 void announce_removal(Server& server, const Key& key, const Record& record,
