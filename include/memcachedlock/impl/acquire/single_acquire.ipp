@@ -334,11 +334,14 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   // lease on this key has been yielded, because that lease stays in the ReentryTable.
   const bool will_wait = blocked_by_guard.is_restart_pause || !wait().has_deadline_passed();
   poll_at_ = blocked_by_guard.until;
-  if (is_nested() && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
-  // Only an acquire whose owner already holds this key may replace an outer lease that expires
-  // during the guard. Waiting for the guard of another key does not keep the outer leases alive
-  // beyond their `timeout`, and locking them again could deadlock with a row lock in the database.
-  if (is_nested()) wait().has_waited_for_server = true;
+  if (is_nested()) {
+    if (will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
+    // Only an acquire whose owner already holds this key may replace an outer lease that expires
+    // during the guard. Waiting for the guard of another key does not keep the outer leases alive
+    // beyond their `timeout`, and locking them again could deadlock with a row lock in the
+    // database.
+    wait().has_waited_for_server = true;
+  }
   set_blocked_until(poll_at_);
 
   // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
