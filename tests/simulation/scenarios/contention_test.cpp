@@ -575,7 +575,7 @@ TEST_P(Contended, SemaphoreUsesItsSlotsAndStarvesNoThread) {
   }
   sim::sleep(duration);
   const auto slots_in_use = calls * work_time / duration;
-  EXPECT_GE(slots_in_use, 40 - 5 * round_trips_of_release());
+  EXPECT_GE(slots_in_use, 35 - 2 * round_trips_of_release());
 }
 
 // Each call needs one write to acquire and one to release, unless it has to withdraw or confirm.
