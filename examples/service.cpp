@@ -52,6 +52,9 @@ void write_file(const Path& path, const std::string& text) {
 ///
 /// The class is thread-safe. It keeps old revisions, and a crash can leave a temporary file behind.
 /// To survive a power failure too, call fsync() on each file and on the directory.
+///
+/// The guarantees below do not hold if the lease expires between the check and the rename in
+/// replace_file(). Only a store that checks fencing tokens can prevent that.
 class Documents {
  public:
   using Change = std::function<std::string(const std::string&)>;
@@ -137,13 +140,24 @@ int handle(const Documents& documents, int id, const Documents::Change& change,
   } catch (const memcachedlock::RestartGuardTimeout&) {
     return 503;  // memcached is new, or was restarted or flushed
   } catch (const memcachedlock::TimedOut&) {
-    return 429;  // the key is contended; this includes Overloaded
+    return 429;  // the key is contended (this includes Overloaded), or memcached hangs
   } catch (const memcachedlock::Error& error) {
     std::fprintf(stderr, "%s\n", error.what());
     return 503;  // for example, Cancelled, LeaseLost or Unavailable
   } catch (const std::exception& error) {
     std::fprintf(stderr, "%s\n", error.what());
     return 500;
+  }
+}
+
+/// Waits until a new memcached grants locks, so that the first requests do not fail. An outage must
+/// not prevent the service from starting.
+void await_restart_guard(const memcachedlock::MemcachedClient& client) {
+  memcachedlock::Lock lock(client, "documents/startup", lock_options);
+  try {
+    if (lock.try_lock_for(20s)) lock.unlock();
+  } catch (const memcachedlock::Unavailable& error) {
+    std::fprintf(stderr, "%s\n", error.what());
   }
 }
 
@@ -175,10 +189,7 @@ int main() {
   auto options = memcachedlock::options_from_environment();
   options.restart_window = 10s;  // the longest lease in use
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
-
-  // On a new memcached, wait for the restart guard before accepting requests.
-  memcachedlock::Lock startup(client, "documents/startup", lock_options);
-  if (startup.try_lock_for(20s)) startup.unlock();
+  await_restart_guard(client);
 
   std::filesystem::create_directory("documents");
   const Documents documents(client, "documents");

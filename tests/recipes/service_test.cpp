@@ -113,6 +113,12 @@ TEST_P(GuardedService, ShutdownFinishesTheEditAndRejectsTheNext) {
   EXPECT_EQ(documents.read(1), "a");
 }
 
+TEST(GuardedServiceStartup, ContinuesWhileMemcachedIsDown) {
+  memcachedlock::testing::Server server;
+  server.stop();
+  EXPECT_NO_THROW(service::await_restart_guard(patient_client(server.address())));
+}
+
 TEST_P(GuardedService, AConcurrentEditTimesOut) {
   const auto documents = instance_with([&] {
     EXPECT_EQ(std::async(std::launch::async, [&] { return append(instance(), "b"); }).get(), 429);
