@@ -104,6 +104,19 @@ TEST_P(Contended, SetWithALongLeaseNoticesAKeyThatWasEvictedDuringItsWait) {
   EXPECT_EQ(set.release(), mcl::Release::released);
 }
 
+TEST_P(Contended, SetExtendsItsLeasesIfItsWaitEndsWithASlowRoundTrip) {
+  lock_elsewhere("b", 1200ms);
+  server.lets_pass = [&, host = &sim::this_host(),
+                      is_slow = true](const sim::Host& sender) mutable {
+    const bool is_granted = contains(server.get("memcachedlock:b"), " -");
+    if (&sender == host && is_granted && std::exchange(is_slow, false)) sim::sleep(600ms);
+    return true;
+  };
+  mcl::LockSet set(client, {"a", "b"});
+  const std::lock_guard guard(set);
+  EXPECT_GT(set.remaining(), 29'690ms);
+}
+
 TEST_P(Contended, SetThatWaitedLengthensAReenteredLease) {
   lock_elsewhere("b", 30ms);
   mcl::RLock outer(client, "a", {.timeout = 10s});

@@ -17,27 +17,27 @@ namespace {
 /// Returns whether so much of this key's lease has elapsed that it no longer counts as a full
 /// lease, even after allowing for a few round trips. That happens if the acquire got this key and
 /// then waited for another key, or for the same key on a second server (for a majority lock, or
-/// during a server list change).
-bool is_lease_partly_used(const KeyHold& key) {
+/// during a server list change). Only a fail-closed lock guarantees a full lease.
+bool lacks_guaranteed_lease(const KeyHold& key) {
+  if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
   const Clock::duration round_trip_allowance =
       4 * key.lease->routed_lock().server().round_trips().last();
-  // The extension also reveals a key that was broken or evicted, so a long lease may not age more.
-  const auto tolerated_age =
-      std::min(max_lease_shortfall(lease_length), std::chrono::milliseconds(300));
   return lease_length - key.lease->remaining() >
-         std::min<Clock::duration>(tolerated_age + round_trip_allowance, lease_length / 2);
+         std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
+                                   lease_length / 2);
 }
 
-/// Only a fail-closed lock guarantees a full lease.
-bool lacks_guaranteed_lease(const KeyHold& key) {
-  return key.kind == KeyHold::Kind::acquired && !key.lease->spec().is_fail_open() &&
-         is_lease_partly_used(key);
-}
-
-/// A reentered lease is always extended, because it may be shorter than the set's `timeout`.
+/// This rule makes no allowance for round trips, because a slow one would hide a long wait.
 bool needs_extension_after_wait(const KeyHold& key) {
-  return key.kind == KeyHold::Kind::acquired ? is_lease_partly_used(key) : key.is_locked();
+  // A reentered lease may be shorter than the set's `timeout`.
+  if (key.kind != KeyHold::Kind::acquired) return key.is_locked();
+
+  // The extension also reveals a key that was broken or evicted, so a long lease may not age more.
+  constexpr std::chrono::milliseconds max_age{300};
+  const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
+  return lease_length - key.lease->remaining() >
+         std::min(max_lease_shortfall(lease_length), max_age);
 }
 
 }  // namespace
