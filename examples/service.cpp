@@ -140,7 +140,7 @@ int handle(const Documents& documents, int id, const Documents::Change& change,
   } catch (const memcachedlock::RestartGuardTimeout&) {
     return 503;  // memcached is new, or was restarted or flushed
   } catch (const memcachedlock::TimedOut&) {
-    return 429;  // the key is contended (this includes Overloaded), or memcached hangs
+    return 429;  // other requests occupy the key; this includes Overloaded
   } catch (const memcachedlock::Error& error) {
     std::fprintf(stderr, "%s\n", error.what());
     return 503;  // for example, Cancelled, LeaseLost or Unavailable
@@ -156,7 +156,7 @@ void await_restart_guard(const memcachedlock::MemcachedClient& client) {
   memcachedlock::Lock lock(client, "documents/startup", lock_options);
   try {
     if (lock.try_lock_for(20s)) lock.unlock();
-  } catch (const memcachedlock::Unavailable& error) {
+  } catch (const memcachedlock::Error& error) {
     std::fprintf(stderr, "%s\n", error.what());
   }
 }
