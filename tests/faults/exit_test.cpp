@@ -5,12 +5,15 @@
 
 #include <atomic>
 #include <cstdlib>
+#include <string>
 #include <thread>
+#include <vector>
 
 #include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/certificates.hpp"
 #include "support/child.hpp"
+#include "support/local_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 #include "support/sasl_server.hpp"
@@ -191,6 +194,37 @@ TEST(ExitDuringJob, ReclaimsALockThatIsAcquiredOnANewServer) {
   };
   EXPECT_TRUE(ended_well(in_child(
       [&]() -> bool { exit_during_job([&] { return patient_client(first.address()); }, job); })));
+}
+
+// After a batched renewal has failed, a key is renewed only if a probe finds its node healthy.
+TEST(ExitDuringJob, RenewsALockWhileOtherNodesBehindItsProxyAreDown) {
+  LocalProxy proxy(ProxyKind::twemproxy);
+  const auto client_for = [](const auto& server) {
+    return patient_client(server.address(), {.best_effort = true});
+  };
+  const auto make_client = [&] { return client_for(proxy); };
+  const auto job = [&](mcl::Lock& /*outer*/) {
+    const auto client = make_client();
+    const mcl::LockOptions renewed{.timeout = 3s, .renew = true};
+    const auto keys = [] { return std::vector<std::string>{"a", "b", "c", "d"}; };
+    bool is_still_held = false;
+    const auto work = [&] {
+      mcl::RLock healthy(client, "a", renewed);
+      const std::lock_guard guard(healthy);
+      for (LocalServer& node : proxy.nodes) {
+        if (!mcl::inspect(client_for(node), "a")) node.stop();
+      }
+      std::this_thread::sleep_for(4s);
+      is_still_held = healthy.owns_lock();
+    };
+    try {
+      mcl::with_rlock(client, keys, work, renewed)();
+    } catch (const mcl::LeaseLost&) {
+      return is_still_held;
+    }
+    return false;
+  };
+  EXPECT_TRUE(ended_well(in_child([&]() -> bool { exit_during_job(make_client, job); })));
 }
 
 INSTANTIATE_TEST_SUITE_P(Connections, Exit,
