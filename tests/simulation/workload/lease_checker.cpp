@@ -82,6 +82,21 @@ void LeaseChecker::expect_kept(const Attempt& hold, Time until) const {
   if (until > now()) sim::at(until, [this, &hold] { check_entries(hold); });
 }
 
+/// Best-effort mode has no tokens that identify a lease. The lease outlives `earlier` if another
+/// thread of the owner shares it, even if that thread's acquire has not returned yet.
+bool LeaseChecker::may_share_lease(const Attempt& earlier, const Attempt& hold,
+                                   std::size_t key) const {
+  if (!hold.has_owner_of(earlier)) return false;
+  if (!hold.is_best_effort) return hold.tokens == earlier.tokens;
+
+  const auto is_acquiring_throughout = [&](const Attempt& other) {
+    return other.host == hold.host && other.has(key) && other.has_owner_of(hold) &&
+           other.asked <= earlier.ended && std::min(other.acquired, other.ended) >= hold.asked;
+  };
+  return hold.host == earlier.host &&
+         (earlier.ended >= hold.asked || std::ranges::any_of(attempts_, is_acquiring_throughout));
+}
+
 void LeaseChecker::admit(Attempt& hold, std::size_t key) {
   for (const auto& [name, token] : hold.tokens) {
     if (hold.is_best_effort != (token == memcachedlock::FencingToken::unsupported()))
@@ -89,12 +104,8 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
   }
   first_holds_.try_emplace({hold.host->number, key}, now());
   for (const Attempt* const earlier : holds_[key]) {
-    const bool may_be_same_hold = hold.is_best_effort
-                                      ? hold.host == earlier->host && earlier->ended >= hold.asked
-                                      : hold.tokens == earlier->tokens;
-    if (hold.has_owner_of(*earlier) && may_be_same_hold) {
+    if (may_share_lease(*earlier, hold, key))
       hold.entered = std::min(hold.entered, earlier->entered);
-    }
   }
   int slots_taken = 1;
   for (Attempt* const earlier : holds_[key]) {

@@ -45,6 +45,8 @@ class LeaseChecker {
   [[nodiscard]] bool may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const;
   [[nodiscard]] bool leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                     std::size_t key) const;
+  [[nodiscard]] bool may_share_lease(const Attempt& earlier, const Attempt& hold,
+                                     std::size_t key) const;
   void check_entries(const Attempt& hold) const;
   [[nodiscard]] sim::Time guard_of(const Attempt& hold, std::size_t key, sim::Time loss) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
