@@ -196,6 +196,33 @@ TEST(ExitDuringJob, ReclaimsALockThatIsAcquiredOnANewServer) {
       [&]() -> bool { exit_during_job([&] { return patient_client(first.address()); }, job); })));
 }
 
+class ExitUnderAGuard : public testing::TestWithParam<bool> {};
+
+TEST_P(ExitUnderAGuard, LetsOnlyTheLeaseExpireThatAStaticThreadWaitsFor) {
+  const LocalServer server;
+  const mcl::LockOptions renewed{.timeout = 3s, .renew = true, .majority = GetParam()};
+  EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+    alarm(60);
+    static std::jthread pool;
+    static std::optional<mcl::Lock> released;  // destroyed while the job is still waiting
+    const auto client = patient_client(server.address(), {.restart_window = 0s});
+    mcl::Lock wanted(client, "wanted", renewed);
+    mcl::Lock other(client, "other", renewed);
+    const std::lock_guard other_guard(other);
+    const std::lock_guard wanted_guard(wanted);
+    released.emplace(client, "released", renewed).lock();
+    pool = std::jthread([&, other_lease = other.lease()] {
+      mcl::Lock next(client, "wanted", renewed);
+      next.lock();
+      std::this_thread::sleep_for(2s);
+      if (other_lease.lost().stop_requested()) _exit(1);
+    });
+    std::exit(0);
+  })));
+}
+
+INSTANTIATE_TEST_SUITE_P(Majority, ExitUnderAGuard, testing::Bool());
+
 // After a batched renewal has failed, a key is renewed only if a probe finds its node healthy.
 TEST(ExitDuringJob, RenewsALockWhileOtherNodesBehindItsProxyAreDown) {
   LocalProxy proxy(ProxyKind::twemproxy);

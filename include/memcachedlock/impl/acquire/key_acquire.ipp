@@ -16,6 +16,7 @@
 #include "../platform/thread_guards.hpp"
 #include "../waiting/entry_observations.hpp"
 #include "../waiting/wait_warnings.hpp"
+#include "exit_leases.hpp"
 #include "limits.hpp"
 #include "outer_leases.hpp"
 #include "provisional_leases.hpp"
@@ -52,6 +53,7 @@ Event make_outcome_event(EventKind kind, Clock::time_point acquire_started, bool
 
 KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner), wait_(wait) {
   reserve_cleanup_memory();
+  record_leases_at_exit();
 }
 
 KeyAcquire::~KeyAcquire() {
@@ -253,6 +255,7 @@ void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
 }
 
 void KeyAcquire::notify_contended() {
+  let_lease_of_exiting_thread_expire(spec());
   if (std::exchange(is_contended_, true)) return;
   Event event;
   event.kind = EventKind::contended;

@@ -134,6 +134,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void try_to_start_renewal() noexcept;
   /// Keeps renewing the lease until `limit`, regardless of its options.
   void renew_until(Clock::time_point limit) noexcept;
+  /// Prevents background renewals from extending the lease beyond `limit`.
+  void limit_renewal(Clock::time_point limit) noexcept;
   /// Starts background renewal if the `options` of a reentrant acquire ask for it.
   void renew_if_requested(const LockOptions& options) noexcept;
   /// Starts the LockOptions::max_hold period over from now, and resumes background renewal if it

@@ -164,6 +164,11 @@ void KeyLease::renew_until(Clock::time_point limit) noexcept {
   try_to_start_renewal();
 }
 
+void KeyLease::limit_renewal(Clock::time_point limit) noexcept {
+  renewal_policy_.lower_limit(limit);
+  try_to_start_renewal();  // A majority lock passes the limit on to its replicas.
+}
+
 void KeyLease::renew_if_requested(const LockOptions& options) noexcept {
   if (!options.renew) return;
   renewal_policy_.renew_for(options.max_hold);

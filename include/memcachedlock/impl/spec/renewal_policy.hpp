@@ -7,6 +7,7 @@
 // being lost.
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 
@@ -104,6 +105,7 @@ class RenewalPolicy {
   [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_limit_.load(); }
   /// Recomputes limit() as if the lease had been acquired now.
   void restart_renewal_limit() noexcept { renewal_limit_.store(renewal_limit_from_now()); }
+  void lower_limit(Clock::time_point end) noexcept { renewal_limit_.store(std::min(end, limit())); }
   /// Enables background renewal for up to `max_hold`, because a reentrant acquire has requested it.
   /// Has no effect if renewal is already enabled, so the first `max_hold` wins. REQUIRES:
   /// !is_provisional().
