@@ -85,9 +85,9 @@ TEST_P(Contended, SetExtendsItsLeasesOnlyAfterALongWait) {
   };
   for (const sim::Time hold : {100ms, 600ms}) {
     lock_elsewhere("b", hold);
-    EXPECT_EQ(mcl::with_lock(client, keys, check)(), hold == 600ms);
+    EXPECT_EQ(mcl::with_lock(client, keys, check)(), hold == 600ms || GetParam());
     lock_elsewhere("b", hold);
-    EXPECT_EQ(mcl::with_zlock<Conflict>(client, keys, check)(), hold == 600ms);
+    EXPECT_EQ(mcl::with_zlock<Conflict>(client, keys, check)(), hold == 600ms || GetParam());
   }
   lock_elsewhere("b", 100ms);
   mcl::with_zlock<Conflict>(client, keys, [&] { EXPECT_EQ(round_trips->since_last_key, 0); })();
@@ -102,6 +102,16 @@ TEST_P(Contended, SetWithALongLeaseNoticesAKeyThatWasEvictedDuringItsWait) {
   mcl::LockSet set(client, {"a", "b"}, {.timeout = 1h});
   set.lock();
   EXPECT_EQ(set.release(), mcl::Release::released);
+}
+
+TEST_P(Contended, SetWithProvisionalLeasesNoticesAKeyThatWasEvictedDuringItsWait) {
+  lock_elsewhere("b", 7s);
+  const std::jthread evicting([&] {
+    sim::sleep(6900ms);
+    (void)server.ask("delete memcachedlock:a");
+  });
+  const auto keys = [] { return Keys{"a", "b"}; };
+  mcl::with_zlock<Conflict>(client, keys, [&] { EXPECT_NE(server.get("memcachedlock:a"), ""); })();
 }
 
 TEST_P(Contended, SetExtendsItsLeasesIfItsWaitEndsWithASlowRoundTrip) {

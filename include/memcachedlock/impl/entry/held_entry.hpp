@@ -30,6 +30,10 @@ namespace memcachedlock::detail {
   return std::min(lease / 8, std::chrono::milliseconds(500));
 }
 
+/// After a key has been held this long, a check that it was not broken or evicted is worth an
+/// additional round trip.
+constexpr std::chrono::milliseconds max_unchecked_hold{300};
+
 /// A lock that was granted to an acquire at one server. `acquisition_id` names its entry in
 /// `record`.
 struct Granted {

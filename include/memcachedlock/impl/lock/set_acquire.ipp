@@ -33,11 +33,16 @@ bool needs_extension_after_wait(const KeyHold& key) {
   // A reentered lease may be shorter than the set's `timeout`.
   if (key.kind != KeyHold::Kind::acquired) return key.is_locked();
 
-  // The extension also reveals a key that was broken or evicted, so a long lease may not age more.
-  constexpr std::chrono::milliseconds max_age{300};
-  const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
-  return lease_length - key.lease->remaining() >
-         std::min(max_lease_shortfall(lease_length), max_age);
+  // The extension also reveals a key that was broken or evicted, which is an ordinary event in
+  // best-effort mode.
+  const LockSpec& spec = key.lease->spec();
+  if (spec.cluster->options().best_effort && spec.relies_on_lease) return true;
+
+  // remaining() does not show the age of a provisional lease, or of one that has been renewed.
+  const RenewalPolicy& policy = key.lease->renewal_policy();
+  if (Clock::now() - policy.since() > max_unchecked_hold) return true;
+  return policy.current_length() - key.lease->remaining() >
+         std::min(max_lease_shortfall(policy.current_length()), max_unchecked_hold);
 }
 
 }  // namespace
