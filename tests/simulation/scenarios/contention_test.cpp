@@ -149,9 +149,18 @@ TEST_P(Contended, KeysThatAreFreeAgainTakeOneRoundTrip) {
   lock.unlock();
 
   mcl::LockSet set(client, numbered_keys(200));
-  EXPECT_EQ(round_trips_of([&] { set.lock(); }), 1);
-  EXPECT_EQ(round_trips_of([&] { set.unlock(); }), 1);
+  EXPECT_EQ(round_trips_of([&] { set.lock(); }), GetParam() ? 7 : 1);
+  EXPECT_EQ(round_trips_of([&] { set.unlock(); }), GetParam() ? 7 : 1);
   EXPECT_TRUE(set.try_lock());
+}
+
+TEST_P(Contended, SetUsesSmallBatchesWithTheBinaryProtocol) {
+  const Client binary(
+      server.address(),
+      {.observer = round_trips, .protocol = mcl::Protocol::binary, .best_effort = GetParam()});
+  lock_once(mcl::Lock(binary, "first"));
+  mcl::LockSet set(binary, numbered_keys(200));
+  EXPECT_EQ(round_trips_of([&] { set.lock(); }), 7);
 }
 
 // A holder hands the key off, unless its client uses the other mode.
@@ -208,7 +217,7 @@ TEST_P(Contended, SetWithoutWaitersIsUnlockedWithoutWaitingIfItIsSmall) {
   for (const int size : {32, 33}) {
     mcl::LockSet set(client, numbered_keys(size));
     set.lock();
-    EXPECT_EQ(round_trips_of([&] { set.unlock(); }), size == 32 ? 0 : 1);
+    EXPECT_EQ(round_trips_of([&] { set.unlock(); }), size == 32 || GetParam() ? 0 : 1);
   }
 }
 

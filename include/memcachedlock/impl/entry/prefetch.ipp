@@ -111,7 +111,7 @@ void prefetch_in_one_request(Server& server, std::span<Contender* const> contend
 
 bool prefetch_locks(Server& server, std::span<Contender* const> contenders) noexcept {
   bool did_all_requests_succeed = true;
-  for_each_chunk(contenders, Server::batch_size(contenders, contender_key),
+  for_each_chunk(contenders, server.batch_size(contenders, contender_key),
                  [&](std::span<Contender* const> chunk) {
                    try {
                      if (!server.node_failures().is_any_recent())
@@ -133,7 +133,7 @@ bool prefetch_locks(Server& server, std::span<Contender* const> contenders) noex
 void release_prefetched_locks(Server& server, std::span<Contender* const> contenders) noexcept {
   try {
     for_each_chunk(
-        contenders, Server::batch_size(contenders, contender_key),
+        contenders, server.batch_size(contenders, contender_key),
         [&](std::span<Contender* const> chunk) { release_in_one_request(server, chunk); });
   } catch (const std::exception&) {  // dequeue_async() below removes the remaining entries
   }

@@ -58,12 +58,12 @@ KeyRelease plan_release(ReleaseCall& call, Await await) {
 /// A batch waits for its response and delays handoffs, so a small set uses one only if several
 /// keys are in demand. Recent demand counts, because a new waiter's datagram may still be in
 /// flight, but it does not outweigh a handoff.
-bool needs_batch(std::span<const KeyRelease> keys) {
+bool needs_batch(std::span<const KeyRelease> keys, const Server& server) {
   const bool may_hand_off = std::ranges::count(keys, Demand::local_thread, &KeyRelease::demand) > 0;
   const auto is_in_demand = [&](const KeyRelease& key) {
     return may_hand_off ? key.is_contended() : key.demand != Demand::none;
   };
-  return keys.size() > Server::max_locks_per_request ||
+  return (keys.size() > Server::max_locks_per_request && server.allows_large_batches()) ||
          std::ranges::count_if(keys, is_in_demand) > 1;
 }
 
@@ -109,7 +109,7 @@ void release_set(std::span<ReleaseCall> calls, Await await) noexcept try {
 
   // One key on a failed node behind a proxy would fail the whole batch.
   Server& server = calls.front().replica->routed_lock().server();
-  if (!needs_batch(keys) || server.node_failures().is_any_recent()) {
+  if (!needs_batch(keys, server) || server.node_failures().is_any_recent()) {
     // While all connections are in use, every removal waits for its response.
     if (!server.is_busy())
       release_individually([](const KeyRelease& key) { return !key.needs_response; });
@@ -129,7 +129,7 @@ void release_set(std::span<ReleaseCall> calls, Await await) noexcept try {
   };
   for_each_chunk(
       keys,
-      has_thread_sanitizer() ? Server::max_locks_per_request : Server::batch_size(keys, key_of),
+      has_thread_sanitizer() ? Server::max_locks_per_request : server.batch_size(keys, key_of),
       release_in_one_batch);
 } catch (const std::bad_alloc&) {  // An individual release works without memory.
 }
