@@ -458,7 +458,7 @@ TEST_P(Contended, SuccessorConfirmsWhileTheReleaseIsInFlight) {
 }
 
 TEST_P(Contended, ConfirmationThatOvertakesTheReleaseOnlyRefreshesTheWait) {
-  for (const std::chrono::milliseconds lease : {100ms, 2'000ms, 30'000ms}) {
+  for (const std::chrono::milliseconds lease : {100ms, 2'000ms, 30'000ms, 30'001ms}) {
     FaultProxy proxy(server.port());
     mcl::Lock holder(Client(proxy.address(), {.operation_timeout = 20s, .best_effort = GetParam()}),
                      "key");
@@ -480,7 +480,7 @@ TEST_P(Contended, ConfirmationThatOvertakesTheReleaseOnlyRefreshesTheWait) {
     proxy.follow([&](const std::string& request) {
       if (!request.starts_with("append ")) return "";
       sim::sleep(10ms);
-      EXPECT_EQ(server.counted({"cmd_set"}) - writes, lease < 2s ? 0 : 1);
+      EXPECT_EQ(server.counted({"cmd_set"}) - writes, lease < 2s || lease > 30s ? 0 : 1);
       sim::sleep(1500ms);
       EXPECT_EQ(server.counted({"cmd_set"}) - writes > 1, lease == 2s);
       sim::sleep(8s);

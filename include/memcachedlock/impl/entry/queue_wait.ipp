@@ -16,6 +16,10 @@ using std::chrono::milliseconds;
 constexpr milliseconds min_initial_entry_lifetime{2'000};
 constexpr milliseconds min_refreshed_entry_lifetime{10'000};
 
+// A waiter that fails just after an early confirmation blocks the key for its whole lease instead
+// of the confirmation grace.
+constexpr milliseconds max_hinted_lease{30'000};
+
 }  // namespace
 
 QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
@@ -30,7 +34,8 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
   // An early confirmation also sets the END of the wait, so the lease must be long enough for that
   // purpose. This excludes unexposed leases, which need no confirmation anyway.
-  const bool wants_hint = lock_->first_lease.length >= min_initial_entry_lifetime;
+  const bool wants_hint = lock_->first_lease.length >= min_initial_entry_lifetime &&
+                          lock_->first_lease.length <= max_hinted_lease;
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_, wants_hint);
   return entry_lifetime_;
 }
