@@ -213,6 +213,29 @@ TEST_P(Contended, KeysOfASetAreReleasedTogether) {
   }
 }
 
+TEST_P(Contended, ReleaseReadsFirstAfterALongHoldIfCodeReliesOnTheLease) {
+  for (const int size : {1, 3}) {
+    for (const sim::Time hold : {200ms, 310ms}) {
+      const auto keys = [&] { return numbered_keys(size); };
+      const auto work = [&] {
+        for (const std::string& key : keys()) lock_elsewhere(key, 10ms);
+        sim::sleep(hold);
+        round_trips->total = 0;
+      };
+      mcl::LockSet set(client, keys());
+      set.lock();
+      work();
+      set.unlock();
+      EXPECT_EQ(round_trips->total, hold > 300ms ? 2 : round_trips_of_release());
+      others.clear();
+
+      mcl::with_zlock<Conflict>(client, keys, work)();
+      EXPECT_EQ(round_trips->total, 1);
+      others.clear();
+    }
+  }
+}
+
 TEST_P(Contended, SetWithoutWaitersIsUnlockedWithoutWaitingIfItIsSmall) {
   for (const int size : {32, 33}) {
     mcl::LockSet set(client, numbered_keys(size));

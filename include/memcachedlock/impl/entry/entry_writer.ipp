@@ -76,7 +76,8 @@ Response EntryWriter::send(const Server::Write& write) const {
   // expect many holders if the lock is not exclusive and all connections are in use.
   const bool expects_many_holders =
       lock_->stats.has_many_holders() || (lock_->capacity != exclusive && lock_.server().is_busy());
-  return {write_record(lock_.server(), write, expects_many_holders), sent_at};
+  return {write_record(lock_.server(), write, expects_many_holders && !write.log_ops.empty()),
+          sent_at};
 }
 
 Response EntryWriter::send_and_count_if_unacked(const Server::Write& write) {

@@ -88,9 +88,13 @@ struct HeldEntry {
   [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);
   /// Whether another client has sent us a datagram to say that it is waiting for the lock.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
+  /// Whether a release must read the record before it appends its removal, if code relies on the
+  /// lease. Afterward, a missing record does not show whether the lock had been broken or evicted.
+  [[nodiscard]] bool needs_check_before_append() const {
+    return lock->cluster->options().best_effort || Clock::now() - since > max_unchecked_hold;
+  }
   /// Removes the entry, which passes the lock to the next in the queue. If no code has seen the
-  /// lease,
-  /// an evicted entry may be reported as released. Throws Unavailable, ServerError.
+  /// lease, an evicted entry may be reported as released. Throws Unavailable, ServerError.
   Release release(LeaseIs visibility = LeaseIs::visible) MCL_REQUIRES(mutex);
   /// Whether the lock may be released without waiting for the response, which requires that we know
   /// of no other holder or waiter.

@@ -129,8 +129,11 @@ Release HeldEntry::release(LeaseIs visibility) {
   // to another application by now, and an append would corrupt it, so the deletion is tried first.
   const bool should_remove_by_append =
       (has_waiter() || !is_only_entry()) && Clock::now() < until.load();
-  const RemoveBy append =
-      visibility == LeaseIs::visible ? RemoveBy::append : RemoveBy::append_unchecked;
+  RemoveBy method = RemoveBy::deletion_first;
+  if (should_remove_by_append) {
+    const bool must_detect_loss = visibility == LeaseIs::visible && needs_check_before_append();
+    method = must_detect_loss ? RemoveBy::read_and_append : RemoveBy::append;
+  }
 
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
@@ -145,8 +148,7 @@ Release HeldEntry::release(LeaseIs visibility) {
   // expired, however, a waiter may have removed the entry. In that case pass an empty cache
   // generation, so that the outcome is `lost`. Best-effort mode has no cache generations, and
   // reads the record first because an expired lease never uses `append`.
-  return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                      should_remove_by_append ? append : RemoveBy::deletion_first,
+  return remove_entry(lock.server(), lock->key, acquisition_id, record, cas, method,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
 }
 

@@ -21,10 +21,10 @@ constexpr int max_acquire_or_release_tries = 1'000;
 /// Which request a removal tries first.
 enum class RemoveBy {
   deletion_first,  ///< deletes the item if it had no other entry when the caller last read it
-  append,          ///< appends a removal operation, because the caller's CAS id is probably stale
-  /// Like `append`, but assumes that the entry was not evicted, which saves a read in best-effort
-  /// mode.
-  append_unchecked
+  /// Appends a removal operation, because the caller's CAS id is probably stale. Assumes that the
+  /// entry was not broken or evicted.
+  append,
+  read_and_append  ///< like `append`, but first checks that the entry is still there
 };
 
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, the item
@@ -35,7 +35,7 @@ enum class RemoveBy {
 /// The outcome is then `released`, unless the server was restarted or flushed since
 /// `cache_generation` was recorded, in which case it is `lost`. In best-effort mode, it is
 /// `released` if this call has read a record that still contained the entry, or with
-/// RemoveBy::append_unchecked.
+/// RemoveBy::append.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});

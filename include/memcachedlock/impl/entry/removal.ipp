@@ -34,7 +34,7 @@ class EntryRemover {
         cache_generation_(cache_generation) {}
 
   Release run(RemoveBy method) {
-    has_entry_lasted_ = method == RemoveBy::append_unchecked;
+    has_entry_lasted_ = method == RemoveBy::append;
     for (int tries = 0; tries < max_acquire_or_release_tries;
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
@@ -49,9 +49,10 @@ class EntryRemover {
         if (is_only_entry() && !is_cas_id_unusable) continue;
       }
 
-      // Other clients may compact or delete the record right after our append. Without server
-      // metadata, only an earlier read distinguishes that from a lost lock.
-      if (is_best_effort() && !has_entry_lasted_ && record_.holds(acquisition_id_)) {
+      // Other clients may compact or delete the record right after our append, and only an earlier
+      // read distinguishes that from a lost lock.
+      const bool must_read_first = method == RemoveBy::read_and_append || is_best_effort();
+      if (must_read_first && !has_entry_lasted_ && record_.holds(acquisition_id_)) {
         if (const auto outcome = read_record()) return *outcome;
       }
       if (const auto outcome = remove_by_append()) return *outcome;
@@ -78,8 +79,10 @@ class EntryRemover {
   }
 
   std::optional<Release> read_record() {
-    const Snapshot snapshot =
-        may_have_removed_entry_ ? server_.read(key_) : server_.read_lock(key_);
+    const bool has_many_holders = KeyStats::of(key_).has_many_holders();
+    const Snapshot snapshot = may_have_removed_entry_ || has_many_holders
+                                  ? write_record(server_, {.key = &key_}, has_many_holders)
+                                  : server_.read_lock(key_);
     auto current_record = parse_record(snapshot.lock);
     if (!current_record || !current_record->includes(acquisition_id_))
       return outcome_for_missing_entry(snapshot);

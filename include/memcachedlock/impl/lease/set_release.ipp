@@ -42,13 +42,12 @@ KeyRelease plan_release(ReleaseCall& call, Await await) {
             .needs_response = false};
   }
 
-  // An append shows whether the entry had lasted, unless the record is gone. In best-effort mode,
-  // that may mean an eviction, which matters if code relies on the lease.
+  // An append shows whether the entry had lasted, unless the record is gone.
   const bool expects_others = !entry.is_only_entry() || (is_unlock && entry.has_waiter());
-  const bool must_detect_eviction =
-      entry.lock->cluster->options().best_effort && !call.replica->renewal_policy().is_unexposed();
+  const bool must_detect_loss =
+      !call.replica->renewal_policy().is_unexposed() && entry.needs_check_before_append();
   const bool reads_first =
-      !expects_others || must_detect_eviction || entry.has_provisional_lease_expired();
+      !expects_others || must_detect_loss || entry.has_provisional_lease_expired();
   return {.call = &call,
           .batched = {&entry, reads_first},
           .demand = demand_for(entry),

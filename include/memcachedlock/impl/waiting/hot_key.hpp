@@ -20,8 +20,8 @@
 
 namespace memcachedlock::detail {
 
-/// Like Server::write_and_read(), but an append to a key with many concurrent holders is batched
-/// with the appends of other threads.
+/// Like Server::write_and_read(), but a request for a key with many concurrent holders is batched
+/// with those of other threads.
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
 
 /// Parses the records of hot keys in `found`, the responses to `writes`, and stores the result in

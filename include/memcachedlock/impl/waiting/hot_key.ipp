@@ -69,8 +69,7 @@ bool log_needs_compaction(const std::optional<Record>& record) {
 }  // namespace
 
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders) {
-  if (write.log_ops.empty() || !expects_many_holders || !Server::is_foreground_thread())
-    return server.write_and_read(write);
+  if (!expects_many_holders || !Server::is_foreground_thread()) return server.write_and_read(write);
   const NoCancellation no_cancellation;
   const EventBuffer
       event_buffer;  // Defer observer calls, because an observer may write to the same key.
