@@ -5,6 +5,7 @@
 
 #include "scenario.hpp"
 #include "support/lock_types.hpp"
+#include "support/recorder.hpp"
 
 namespace outer_transaction_test {
 namespace {
@@ -79,6 +80,21 @@ TEST_F(OuterTransactions, InOppositeOrderBothCommit) {
     EXPECT_TRUE(sim::is_within(time_crosswise([&](const auto& order) { run(new_client(), order); }),
                                80ms, 200ms));
   }
+}
+
+TEST_F(OuterTransactions, ReportATimeoutOnlyIfTheyGiveUp) {
+  const auto events = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client(server.address(), {.observer = events});
+  for (const char* const order : {"b", "ab"}) {
+    const sim::Process holder([&] { mcl::with_lock(new_client(), "b", [] { sim::sleep(1s); })(); });
+    sim::sleep(100ms);
+    EXPECT_FALSE(mcl::with_zlock<Conflict>(
+                     client, "b", [] {}, options)
+                     .try_call());
+    run(client, order);
+  }
+  EXPECT_EQ(events->count(mcl::GiveUp::timed_out), 2);
+  EXPECT_EQ(events->count(mcl::EventKind::contended), 4);
 }
 
 TEST_F(OuterTransactions, InALoopOfTheProgramBothCommit) {

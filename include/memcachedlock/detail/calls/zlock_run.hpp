@@ -177,6 +177,7 @@ class ZLockRun {
   /// last attempt, because the application may retry on its own and would have to wait again.
   AfterAcquire acquire_in_outer_transaction() {
     const auto try_lock = [&] {
+      if (!limits_.skip_if_held) return detail::try_lock_before_wait(lock_, limits_.stop);
       return limits_.try_acquire_within(lock_, std::chrono::seconds(0));
     };
     if (limits_.acquires_in_time(lock_, try_lock)) return AfterAcquire::run;

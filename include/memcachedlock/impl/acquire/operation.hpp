@@ -26,6 +26,10 @@ struct DeferredOutcome {
   std::exception_ptr error;
 };
 
+/// Whether an acquire that finds the lock held notifies the observer of the contention and of its
+/// timeout.
+enum class ContentionReport { by_this_acquire, by_later_wait };
+
 /// Describes how an acquire waits. The driver supplies it, and all parts of the acquire share it.
 struct WaitContext {
   WaitMode mode = WaitMode::no_wait;
@@ -49,6 +53,7 @@ struct WaitContext {
   /// If non-null, the acquire fails before its next request if an earlier call needs a turn. It
   /// would otherwise overtake that call if memcached has recovered in between.
   const PendingCall* queued_call = nullptr;
+  ContentionReport contention_report = ContentionReport::by_this_acquire;
 
   /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
   /// against the wait timeout. Returns whether the acquire should wait for the pause to end. A

@@ -441,7 +441,8 @@ void SingleAcquire::end_as_timed_out() {
   }
   joint_acquire_.release_at_first_server();
   joint_acquire_.shorten_unconfirmed_grants();
-  notify_given_up(GiveUp::timed_out);
+  if (wait().contention_report == ContentionReport::by_this_acquire)
+    notify_given_up(GiveUp::timed_out);
 }
 
 SingleAcquire::~SingleAcquire() {

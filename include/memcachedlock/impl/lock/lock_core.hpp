@@ -7,6 +7,7 @@
 #include <stop_token>
 #include <string_view>
 
+#include "../acquire/operation.hpp"
 #include "../lease/release_operation.hpp"
 #include "hold_table.hpp"
 #include "lock_hold.hpp"
@@ -39,6 +40,7 @@ class LockCore {
   [[nodiscard]] bool try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop);
   /// Like try_lock(), but throws Overloaded if LockOptions::max_pending rejects the call.
   [[nodiscard]] bool lock_within(WaitTimeout limit, const std::stop_token& stop);
+  [[nodiscard]] bool try_lock_before_wait(const std::stop_token& stop);
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
@@ -68,9 +70,9 @@ class LockCore {
  private:
   enum class OnOverload { throw_error, fail_as_if_contended };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
-  [[nodiscard]] std::optional<RoutedLock> acquire(AccessMode access, WaitTimeout limit,
-                                                  const std::stop_token& stop,
-                                                  OnOverload on_overload);
+  [[nodiscard]] std::optional<RoutedLock> acquire(
+      AccessMode access, WaitTimeout limit, const std::stop_token& stop, OnOverload on_overload,
+      ContentionReport report = ContentionReport::by_this_acquire);
   /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
   /// several slots.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_mode(AccessMode access) const;

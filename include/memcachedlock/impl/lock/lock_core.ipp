@@ -24,6 +24,7 @@
 #include "../platform/thread_identity.hpp"
 #include "check_options.hpp"
 #include "memcachedlock/detail/calls/call_limits.hpp"
+#include "memcachedlock/detail/calls/outer_attempt.hpp"
 #include "pending.hpp"
 #include "set_acquire.hpp"
 #include "turns.hpp"
@@ -64,17 +65,28 @@ bool lock_within(LockRef lock, LockCore::WaitTimeout limit, const std::stop_toke
   return lock.core().lock_within(limit, stop);
 }
 
+bool LockCore::try_lock_before_wait(const std::stop_token& stop) {
+  return !acquire(AccessMode::as_configured, std::chrono::nanoseconds(0), stop,
+                  OnOverload::throw_error, ContentionReport::by_later_wait);
+}
+
+bool try_lock_before_wait(LockRef lock, const std::stop_token& stop) {
+  return lock.core().try_lock_before_wait(stop);
+}
+
 void throw_if_any_guarded(LockRef lock) {
   for (const SharedSpec& spec : lock.core().keys()->specs)
     throw_if_blocked_by_restart_guard(RoutedLock(spec));
 }
 
 std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit,
-                                            const std::stop_token& stop, OnOverload on_overload) {
+                                            const std::stop_token& stop, OnOverload on_overload,
+                                            ContentionReport report) {
   using CommitResult = HoldTable::NewHold::CommitResult;
   const ErrnoSaver errno_saver;
   const auto keys = keys_in_mode(access);
   ThreadDriver driver(limit, stop);
+  driver.wait().contention_report = report;
   HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
   if (auto overloaded_lock = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
