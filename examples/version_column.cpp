@@ -22,6 +22,8 @@ pqxx::result exec_write(pqxx::nontransaction& work, const std::string& sql) {
     return work.exec(sql);
   } catch (const pqxx::broken_connection& error) {
     throw pqxx::in_doubt_error(error.what());
+  } catch (const pqxx::insufficient_privilege&) {
+    throw;  // The server has rejected the write, although libpqxx omits the SQLSTATE.
   } catch (const pqxx::sql_error& error) {
     // A TCP timeout has no SQLSTATE, class 08 is a connection exception, and 57P is a shutdown.
     const auto& state = error.sqlstate();

@@ -122,7 +122,8 @@ class AccountHandler {
   static bool is_connection_failure(const pqxx::failure& error) {
     if (dynamic_cast<const pqxx::broken_connection*>(&error)) return true;
     const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
-    if (!sql) return false;
+    // libpqxx also omits the SQLSTATE of insufficient_privilege.
+    if (!sql || dynamic_cast<const pqxx::insufficient_privilege*>(sql)) return false;
     const auto& state = sql->sqlstate();
     return state.empty() || state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
   }

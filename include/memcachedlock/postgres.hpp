@@ -73,7 +73,7 @@ struct PostgresRows {
 /// transaction may have been committed. libpqxx usually reports it as pqxx::in_doubt_error, but not
 /// always (for example, with libpq 13). Treat these exceptions from commit() as in doubt too:
 /// - pqxx::broken_connection
-/// - pqxx::sql_error without a SQLSTATE
+/// - pqxx::sql_error without a SQLSTATE, except pqxx::insufficient_privilege
 /// - pqxx::sql_error whose SQLSTATE starts with `08` (connection exception) or `57P` (such as a
 ///   server shutdown)
 using PostgresConflict = AnyOf<pqxx::serialization_failure, pqxx::deadlock_detected>;

@@ -52,6 +52,12 @@ TEST(VersionColumn, LosesNoUpdateUnderFaults) {
       " version int); INSERT INTO wallets VALUES (1, 0, 0)");
   EXPECT_THROW(make_deposits(), pqxx::check_violation);
   execute("ALTER TABLE wallets DROP CONSTRAINT empty");
+  execute(
+      "CREATE FUNCTION deny() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN"
+      " RAISE insufficient_privilege; END $$;"
+      "CREATE TRIGGER deny AFTER UPDATE ON wallets EXECUTE FUNCTION deny()");
+  EXPECT_THROW(make_deposits(), pqxx::insufficient_privilege);
+  execute("DROP TRIGGER deny ON wallets");
 
   // If the connection fails during the update, the caller cannot know whether it was committed.
   for (const std::string fault : {"PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)",

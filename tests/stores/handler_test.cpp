@@ -114,6 +114,8 @@ TEST_F(Handler, CommitThatTheServerRejectsIsNotInDoubt) {
   EXPECT_EQ(handler.transfer(1, 2, 25), 503);
   during_commit("RAISE check_violation");
   EXPECT_THROW(handler.transfer(1, 2, 25), pqxx::check_violation);
+  during_commit("RAISE insufficient_privilege");
+  EXPECT_THROW(handler.transfer(1, 2, 25), pqxx::insufficient_privilege);
   EXPECT_EQ(balance(1), 100);
 }
 
