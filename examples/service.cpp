@@ -115,6 +115,8 @@ class Documents {
   }
 
   int current_revision(int id) const {
+    // NFS caches name lookups, and opening the directory refreshes them.
+    const std::filesystem::directory_iterator refresh(directory_);
     const Path current = path(id, "current");
     return std::filesystem::exists(current) ? std::stoi(read_file(current)) : 0;
   }
