@@ -242,9 +242,7 @@ void HeldEntry::note_hold() const {
 void release_together(std::span<BatchedRelease> releases) {
   Server& server = releases.front().entry->lock.server();
   std::vector<BatchedRelease*> pending;
-  for (BatchedRelease& release : releases) {
-    if (!release.entry->is_reclaiming.load()) pending.push_back(&release);
-  }
+  for (BatchedRelease& release : releases) pending.push_back(&release);
 
   std::vector<VacatedRecord> vacated_records;
   for (int round_trip = 0; round_trip < 2 && !pending.empty(); ++round_trip) {
