@@ -157,7 +157,7 @@ TEST_P(Contended, KeysThatAreFreeAgainTakeOneRoundTrip) {
 TEST_P(Contended, SetUsesSmallBatchesWithTheBinaryProtocol) {
   const Client binary(
       server.address(),
-      {.observer = round_trips, .protocol = mcl::Protocol::binary, .best_effort = GetParam()});
+      {.protocol = mcl::Protocol::binary, .observer = round_trips, .best_effort = GetParam()});
   lock_once(mcl::Lock(binary, "first"));
   mcl::LockSet set(binary, numbered_keys(200));
   EXPECT_EQ(round_trips_of([&] { set.lock(); }), 7);

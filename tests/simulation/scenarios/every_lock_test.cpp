@@ -165,6 +165,24 @@ class EveryLock : public ThreeServers, public testing::WithParamInterface<Case> 
   const int keys = static_cast<int>(GetParam().keys().size());
 };
 
+TEST_P(EveryLock, ReleaseReportsABreakAfterTheWaitersHaveFinished) {
+  const AnyLock lock = make();
+  ASSERT_TRUE(lock.acquire());
+  std::vector<sim::Process> waiters;
+  for (const std::string& key : GetParam().keys()) {
+    waiters.emplace_back([this, key] {
+      mcl::with_lock(new_client(), key, [] {}, {.majority = GetParam().majority})();
+    });
+  }
+  sim::sleep(310ms);
+  ASSERT_TRUE(lock.extend());  // shows the holder its waiters
+  sim::sleep(10ms);
+  for (const std::string& key : GetParam().keys())
+    (void)mcl::break_lock(client, mcl::inspect(client, key).value());
+  waiters.clear();
+  EXPECT_EQ(lock.release(), Release::lost);
+}
+
 TEST_P(EveryLock, RetriesUntilTheServersAreBack) {
   const AnyLock lock = make({.on_unavailable = mcl::OnUnavailable::retry});
   const sim::Process other = hold_last_key(8s);

@@ -20,6 +20,7 @@
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
 #include "memcachedlock/zlock_options.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 
@@ -90,8 +91,8 @@ struct HeldEntry {
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Whether a release must read the record before it appends its removal, if code relies on the
   /// lease. Afterward, a missing record does not show whether the lock had been broken or evicted.
-  [[nodiscard]] bool needs_check_before_append() const {
-    return lock->cluster->options().best_effort || Clock::now() - since > max_unchecked_hold;
+  [[nodiscard]] bool needs_check_before_append(Clock::time_point now) const {
+    return lock->cluster->options().best_effort || now - since > max_unchecked_hold;
   }
   /// Removes the entry, which passes the lock to the next in the queue. If no code has seen the
   /// lease, an evicted entry may be reported as released. Throws Unavailable, ServerError.
@@ -156,6 +157,7 @@ struct HeldEntry {
   bool was_notified_of_waiter MCL_GUARDED_BY(mutex) = false;
 
  private:
+  [[nodiscard]] RemoveBy removal_method(LeaseIs visibility) MCL_REQUIRES(mutex);
   /// Whether the lock was acquired less than 5 ms ago.
   [[nodiscard]] bool was_just_acquired() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);

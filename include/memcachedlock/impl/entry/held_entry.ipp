@@ -124,20 +124,11 @@ Release HeldEntry::release(LeaseIs visibility) {
   // release, so also remove the entry in the background.
   if (is_reclaiming.load()) schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
 
-  // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
-  // append a removal operation right away. The exception is an expired lease: the item may belong
-  // to another application by now, and an append would corrupt it, so the deletion is tried first.
-  const bool should_remove_by_append =
-      (has_waiter() || !is_only_entry()) && Clock::now() < until.load();
-  RemoveBy method = RemoveBy::deletion_first;
-  if (should_remove_by_append) {
-    const bool must_detect_loss = visibility == LeaseIs::visible && needs_check_before_append();
-    method = must_detect_loss ? RemoveBy::read_and_append : RemoveBy::append;
-  }
+  const RemoveBy method = removal_method(visibility);
 
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
-  if (!should_remove_by_append && is_only_entry() && lock.server().is_busy()) {
+  if (method == RemoveBy::deletion_first && is_only_entry() && lock.server().is_busy()) {
     BatchedRelease batched{this};
     release_together({&batched, 1});
     if (batched.outcome) return *batched.outcome;
@@ -150,6 +141,17 @@ Release HeldEntry::release(LeaseIs visibility) {
   // reads the record first because an expired lease never uses `append`.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas, method,
                       has_provisional_lease_expired() ? CacheGeneration{} : cache_generation);
+}
+
+/// If a waiter has joined the record, deleting the item would fail and waste a round trip, so the
+/// removal is appended. The exception is an expired lease: the item may belong to another
+/// application by now, and an append would corrupt it, so the deletion is tried first.
+RemoveBy HeldEntry::removal_method(LeaseIs visibility) {
+  if (!has_waiter() && is_only_entry()) return RemoveBy::deletion_first;
+  const auto now = Clock::now();
+  if (now >= until.load()) return RemoveBy::deletion_first;
+  const bool must_detect_loss = visibility == LeaseIs::visible && needs_check_before_append(now);
+  return must_detect_loss ? RemoveBy::read_and_append : RemoveBy::append;
 }
 
 bool HeldEntry::try_release_without_waiting() {

@@ -44,8 +44,8 @@ KeyRelease plan_release(ReleaseCall& call, Await await) {
 
   // An append shows whether the entry had lasted, unless the record is gone.
   const bool expects_others = !entry.is_only_entry() || (is_unlock && entry.has_waiter());
-  const bool must_detect_loss =
-      !call.replica->renewal_policy().is_unexposed() && entry.needs_check_before_append();
+  const bool must_detect_loss = !call.replica->renewal_policy().is_unexposed() &&
+                                entry.needs_check_before_append(Clock::now());
   const bool reads_first =
       !expects_others || must_detect_loss || entry.has_provisional_lease_expired();
   return {.call = &call,
