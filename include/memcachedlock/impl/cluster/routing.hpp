@@ -28,7 +28,8 @@ class Routing {
   [[nodiscard]] const std::string& text() const noexcept { return text_; }
   [[nodiscard]] const std::vector<ServerAddress>& addresses() const noexcept { return addresses_; }
   [[nodiscard]] const std::vector<Server*>& servers() const noexcept { return servers_; }
-  [[nodiscard]] Server& server_of(const Key& key) const;
+  /// Returns the key's home server, or the server that follows it at `offset` in the list.
+  [[nodiscard]] Server& server_of(const Key& key, std::size_t offset = 0) const;
 
  private:
   const std::vector<ServerAddress> addresses_;

@@ -20,6 +20,11 @@ namespace memcachedlock::detail {
 void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
 
+/// Brings the server's next poll forward, because the locks that avoid a server cannot notice its
+/// recovery.
+void poll_soon(const std::shared_ptr<Cluster>& cluster, Server& server,
+               std::chrono::milliseconds lease) noexcept;
+
 /// Schedules a poll that recreates the metadata of a restarted server, because the wait before it
 /// grants locks again counts from the creation of that metadata. The poll repeats every second
 /// until `until`, so that the wait after a second restart also starts promptly.

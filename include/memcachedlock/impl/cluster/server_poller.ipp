@@ -159,8 +159,8 @@ struct PollTasks {
 
 /// Schedules the next regular poll. A server that this client has never reached is polled
 /// immediately.
-void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
-                   milliseconds lease) noexcept {
+void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server, milliseconds lease,
+                   milliseconds delay) noexcept {
   try {
     auto& per_process_task = server.state<PollTasks>().periodic_poll;
     const auto* poll = per_process_task.find();
@@ -168,8 +168,7 @@ void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
     if (poll == nullptr)
       poll = &per_process_task.get(std::make_shared<ServerPoll>(cluster, server, lease));
     server.acquire_scheduler().schedule(
-        *poll,
-        poll_times_after(is_first_contact ? milliseconds(0) : poll_interval(*cluster, lease)));
+        *poll, poll_times_after(is_first_contact ? milliseconds(0) : delay));
   } catch (const std::exception&) {
     // No thread or memory was available. The next acquire retries.
   }
@@ -181,8 +180,14 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
   const Membership& membership = cluster->membership();
   for (const Routing* const list : {membership.list, membership.next}) {
     if (list == nullptr) continue;
-    for (Server* const server : list->servers()) schedule_poll(cluster, *server, lease);
+    for (Server* const server : list->servers())
+      schedule_poll(cluster, *server, lease, poll_interval(*cluster, lease));
   }
+}
+
+void poll_soon(const std::shared_ptr<Cluster>& cluster, Server& server,
+               milliseconds lease) noexcept {
+  schedule_poll(cluster, server, lease, shortest_poll_interval);
 }
 
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,

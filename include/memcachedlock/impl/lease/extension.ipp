@@ -23,7 +23,7 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   const bool must_reach_server =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope breaker_scope(lock->cluster,
-                                   must_reach_server ? CallerKind::quorum : lock->caller());
+                                   must_reach_server ? CallerKind::quorum : batch.front().caller());
   try {
     lock.throw_if_skipped();
   } catch (const std::exception&) {

@@ -15,6 +15,7 @@
 #include "../base/parallel.hpp"
 #include "../base/small_array.hpp"
 #include "../platform/thread_guards.hpp"
+#include "../spec/lagging_replica.hpp"
 #include "single_lease.hpp"
 
 namespace memcachedlock::detail {
@@ -25,8 +26,9 @@ using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 /// An operation that makes one `Call` for each key at each server that holds it. Calls with the
 /// same server and rank (replica index) form a batch. Clients acquire a majority lock from rank 0
 /// upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then finds
-/// the other ranks already free. Within a batch the calls stay in key order, which is the order in
-/// which all threads lock entry mutexes.
+/// the other ranks already free. A spare replica comes last, so that its lagging server does not
+/// delay the quorum. Within a batch the calls stay in key order, which is the order in which all
+/// threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
 template <class Call>
@@ -82,16 +84,18 @@ class ServerBatches {
       leases_[key_index] = leases[key_index];
       if (!leases[key_index] || leases[key_index]->is_inherited()) continue;
       Replicas replicas = replicas_of(*leases[key_index]);
+      const bool has_all = replicas.back() && std::ranges::all_of(replicas, is_replica_held);
+      const auto spare_rank = has_all ? lagging_rank(leases[key_index]->spec()) : std::nullopt;
       for (std::size_t rank = 0; rank < max_replicas; ++rank) {
         if (replicas[rank])
-          static_cast<ReplicaCall&>(call_storage_[call_count++]) = {std::move(replicas[rank]),
-                                                                    key_index, rank};
+          static_cast<ReplicaCall&>(call_storage_[call_count++]) = {
+              std::move(replicas[rank]), key_index, rank, rank == spare_rank};
       }
     }
     calls_ = unsent_calls_ = std::span(call_storage_).first(call_count);
     std::ranges::sort(calls_, [](const Call& left, const Call& right) {
-      return std::tie(right.rank, server_of(left).name(), left.key_index) <
-             std::tie(left.rank, server_of(right).name(), right.key_index);
+      return std::tie(left.is_spare, right.rank, server_of(left).name(), left.key_index) <
+             std::tie(right.is_spare, left.rank, server_of(right).name(), right.key_index);
     });
   }
   ~ServerBatches() = default;
@@ -130,7 +134,8 @@ class ServerBatches {
   std::span<Call> take_batch() noexcept {
     const Call& first = unsent_calls_.front();
     const auto end = std::ranges::find_if(unsent_calls_, [&](const Call& call) {
-      return call.rank != first.rank || &server_of(call) != &server_of(first);
+      return call.is_spare != first.is_spare || call.rank != first.rank ||
+             &server_of(call) != &server_of(first);
     });
     const std::span batch(unsent_calls_.begin(), end);
     unsent_calls_ = unsent_calls_.subspan(batch.size());
@@ -144,7 +149,7 @@ class ServerBatches {
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
     std::optional<FailFastScope> scope;
     if (batch.size() > 1) scope.emplace(Clock::now());
-    const auto breaker_scope = batch.front().replica->spec().breaker_scope();
+    const ProbingScope breaker_scope(batch.front().replica->spec().cluster, batch.front().caller());
     send(batch);
   }
 

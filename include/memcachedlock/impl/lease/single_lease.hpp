@@ -37,6 +37,10 @@ struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
   std::size_t key_index = 0;  ///< The index of the replica's KeyLease within the operation.
   std::size_t rank = 0;       ///< The replica's index in Replicas.
+  bool is_spare = false;      ///< The server is lagging, and the other two replicas are held.
+
+  /// Returns how much the call needs its server, which decides whether it skips a failing one.
+  [[nodiscard]] CallerKind caller() const noexcept;
 };
 
 struct RenewalCall : ReplicaCall {
@@ -119,5 +123,9 @@ class SingleLease final : public KeyLease {
   Mutex mutex_{Mutex::lease};
   Reservation reservation_{*this, entries_, mutex_};
 };
+
+[[nodiscard]] inline bool is_replica_held(const std::shared_ptr<SingleLease>& replica) {
+  return replica && replica->is_held();
+}
 
 }  // namespace memcachedlock::detail

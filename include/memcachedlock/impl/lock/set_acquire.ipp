@@ -21,8 +21,7 @@ namespace {
 bool lacks_guaranteed_lease(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
-  const Clock::duration round_trip_allowance =
-      4 * key.lease->routed_lock().server().round_trips().last();
+  const Clock::duration round_trip_allowance = 4 * key.lease->last_round_trip();
   return lease_length - key.lease->remaining() >
          std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
                                    lease_length / 2);

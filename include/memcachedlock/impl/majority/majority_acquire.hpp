@@ -17,7 +17,8 @@ namespace memcachedlock::detail {
 ///
 /// While waiting at one server, the acquire holds the key only at earlier servers and does not
 /// renew it there, so clients cannot deadlock. It skips servers that are unreachable, or that were
-/// restarted or flushed too recently to grant locks.
+/// restarted or flushed too recently to grant locks. In its first round, it also leaves out a
+/// server that lags far behind, for as long as the other two can form a quorum.
 class MajorityAcquire final : public KeyAcquire {
  public:
   MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
@@ -34,6 +35,8 @@ class MajorityAcquire final : public KeyAcquire {
   /// round follows.
   struct Round {
     Ranks untried_ranks = Ranks().set();
+    /// The replica on a lagging server, until the round needs it.
+    std::optional<std::size_t> left_out_rank = {};
     /// The replicas that this acquire held but released, because it had to wait too long at a later
     /// server.
     Ranks released_ranks = {};
@@ -54,6 +57,8 @@ class MajorityAcquire final : public KeyAcquire {
   std::optional<NextStep> continue_round();
   std::optional<NextStep> step_replica_acquire();
   NextStep keep_waiting_for_replica(NextStep next_step);
+  void leave_out_lagging_replica();
+  void restore_left_out_replica_if_needed();
   std::optional<NextStep> begin_next_replica();
   std::optional<NextStep> finish();
   std::optional<NextStep> end_round();

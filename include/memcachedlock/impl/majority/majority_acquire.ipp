@@ -10,6 +10,7 @@
 #include "../cluster/server_poller.hpp"
 #include "../entry/lock_item.hpp"
 #include "../entry/renewal_threads.hpp"
+#include "../spec/lagging_replica.hpp"
 #include "majority_lease.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -90,6 +91,8 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
       return NextStep{wait().next_check(next_round_at_), server_};
     set_blocked_until({});
     round_ = Round{};
+    // Later rounds use the order that all clients share, so that a waiter cannot starve.
+    if (next_round_at_ == Clock::time_point{}) leave_out_lagging_replica();
     const auto first_step = begin_next_replica();
     if (&replica_acquire_->server() != server_) return first_step;
   }
@@ -159,11 +162,40 @@ NextStep MajorityAcquire::keep_waiting_for_replica(NextStep next_step) {
   return next_step;
 }
 
+void MajorityAcquire::leave_out_lagging_replica() {
+  const auto lagging = lagging_rank(spec());
+  if (!lagging) return;
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    const RoutedLock replica(spec().replica(rank, RestartGuard::strict));
+    if (rank == lagging) poll_soon(spec().cluster, replica.server(), spec().options.timeout);
+    if (rank != lagging && restart_guard_left(replica).count() > 0) return;
+  }
+  round_->left_out_rank = lagging;
+  round_->untried_ranks.reset(*lagging);
+}
+
+/// Returns the left-out replica to the round once the others cannot form a quorum. Waiting for it
+/// while holding a later replica would violate the lock order, so it then counts as released.
+void MajorityAcquire::restore_left_out_replica_if_needed() {
+  Round& round = *round_;
+  if (!round.left_out_rank) return;
+  Ranks held;
+  for (std::size_t rank = 0; rank < max_replicas; ++rank)
+    held[rank] = is_replica_held(held_replicas_[rank]);
+  const bool may_wait = !round.is_reacquiring_released_ranks;
+  const Ranks to_reacquire = may_wait && held.any() ? round.released_ranks : Ranks();
+  if ((held | round.untried_ranks | to_reacquire).count() >= spec().quorum_size()) return;
+
+  const std::size_t rank = *std::exchange(round.left_out_rank, std::nullopt);
+  (may_wait && (held >> rank).any() ? round.released_ranks : round.untried_ranks).set(rank);
+}
+
 /// Starts acquiring the next untried replica. If all have been tried and we hold one, tries to get
 /// back the replicas that keep_waiting_for_replica() released, without waiting for them. Starting a
 /// new round instead would give up the replica that we have waited for, so other clients could
 /// starve us.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
+  restore_left_out_replica_if_needed();
   Round& round = *round_;
   if (round.untried_ranks.none() && !round.is_reacquiring_released_ranks &&
       held_replicas_ != Replicas{}) {

@@ -20,10 +20,6 @@ namespace {
 
 constexpr milliseconds replica_check_interval{500};
 
-bool is_replica_held(const std::shared_ptr<SingleLease>& replica) {
-  return replica && replica->is_held();
-}
-
 void remove_all_async(const Replicas& replicas) noexcept {
   for (const auto& replica : replicas) {
     if (replica) replica->remove_async();
@@ -61,6 +57,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
 
   std::optional<NextStep> step(bool /*cancelled*/) override {
     const EventBuffer buffer;
+    // While the server is failing, one probe tests it on behalf of all repairs.
+    const ProbingScope scope(spec_->cluster, CallerKind::fail_open);
     try {
       if (!lease_->is_held()) return give_up();
       if (!is_replica_held(replica_)) {
@@ -136,6 +134,13 @@ Clock::time_point MajorityLease::valid_until() const {
   const auto until = quorum_valid_until(replicas_);
   latest_reported_expiry_ = std::max(latest_reported_expiry_, until);
   return until;
+}
+
+Clock::duration MajorityLease::last_round_trip() const {
+  for (const auto& replica : replicas()) {
+    if (replica) return replica->last_round_trip();
+  }
+  return {};
 }
 
 Replicas MajorityLease::replicas() const {

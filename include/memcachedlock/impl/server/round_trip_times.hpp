@@ -37,6 +37,12 @@ class RoundTripTimes {
     return since == Clock::time_point{} ? Clock::duration{} : Clock::now() - since;
   }
 
+  /// Whether a request has taken far longer than usual within the last 5 s.
+  [[nodiscard]] bool has_stalled_recently() const noexcept {
+    return Clock::now() < last_stall_at_.load(relaxed) + std::chrono::seconds(5);
+  }
+  void record_stall(Clock::time_point now) noexcept { last_stall_at_.store(now, relaxed); }
+
   void record_request(Clock::time_point began) noexcept {
     if (unresponsive_since_.load(relaxed) == Clock::time_point{})
       unresponsive_since_.store(began, relaxed);
@@ -46,7 +52,11 @@ class RoundTripTimes {
   /// (see Server::is_foreground_thread()) update smoothed() and last_response_at().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
-    unresponsive_since_.store({}, relaxed);
+    const auto silent_since = unresponsive_since_.exchange({}, relaxed);
+    const auto waited =
+        now - (silent_since == Clock::time_point{} ? began : std::min(began, silent_since));
+    // A request takes up to four round trips if it has to connect.
+    if (waited > 4 * typical() + std::chrono::milliseconds(100)) record_stall(now);
     previous_duration_.store(last(), relaxed);
     last_duration_.store(now - began, relaxed);
     if (!is_foreground_thread) return;
@@ -65,6 +75,7 @@ class RoundTripTimes {
 
   std::atomic<Clock::time_point> last_response_at_{};
   std::atomic<Clock::time_point> unresponsive_since_{};
+  std::atomic<Clock::time_point> last_stall_at_{Clock::time_point::min()};
   std::atomic<Clock::duration> last_duration_{};
   std::atomic<Clock::duration> previous_duration_{};
   std::atomic<Clock::duration> smoothed_duration_{};
