@@ -26,6 +26,7 @@ namespace memcachedlock::detail {
 class ConnectionPool {
  public:
   class PooledConnection;
+  static constexpr std::chrono::seconds pause_after_failure{1};
 
   /// At most `max_connections` connections are open at once. `handshake_throttle` is null if new
   /// connections need neither a TLS handshake nor authentication.
@@ -43,7 +44,7 @@ class ConnectionPool {
 
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
-  /// Stops opening connections for one second, so that requests wait for the open ones instead.
+  /// Stops opening connections for `pause_after_failure`, so that requests wait for the open ones.
   /// Called after a new connection has failed.
   void pause_new_connections();
   /// If no connection is idle, makes requests wait up to `delay` for an open connection before they

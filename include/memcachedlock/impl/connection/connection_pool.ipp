@@ -28,7 +28,7 @@ bool ConnectionPool::has_open_connection() {
 
 void ConnectionPool::pause_new_connections() {
   const MutexLock lock(mutex_);
-  no_new_connections_until_ = Clock::now() + std::chrono::seconds(1);
+  no_new_connections_until_ = Clock::now() + pause_after_failure;
 }
 
 void ConnectionPool::delay_new_connections(Clock::duration delay) {
