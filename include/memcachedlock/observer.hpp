@@ -48,7 +48,7 @@ enum class EventKind {
   /// A LockedWorker is no longer the leader. `detail` is the reason, or empty if the worker
   /// function returned on its own.
   stepped_down,
-  /// A warning that has no dedicated event type (WarningKind::self_wait and the kinds after it).
+  /// A warning that has no dedicated event type (see WarningKind).
   /// `detail` describes the problem and the remedy.
   warning
 };
@@ -101,15 +101,16 @@ enum class GrantKind {
 ///
 /// Most warnings are accompanied by an EventKind::warning event. The exceptions are:
 ///
-/// | Warning          | Event                               |
-/// |------------------|-------------------------------------|
-/// | `lost_lease`     | `lost`                              |
-/// | `unlocked_run`   | `proceeded_unlocked`                |
-/// | `failing_worker` | `unavailable` or `stepped_down`     |
-/// | `outage`         | `unavailable`                       |
-/// | `not_held`       | `misused`                           |
-/// | `overloaded`     | `given_up` in addition to `warning` |
-/// | `locks_back`     | none                                |
+/// | Warning           | Event                               |
+/// |-------------------|-------------------------------------|
+/// | `lost_lease`      | `lost`                              |
+/// | `unlocked_run`    | `proceeded_unlocked`                |
+/// | `failing_worker`  | `unavailable` or `stepped_down`     |
+/// | `outage`          | `unavailable`                       |
+/// | `not_held`        | `misused`                           |
+/// | `overloaded`      | `given_up` in addition to `warning` |
+/// | `locks_back`      | none                                |
+/// | `degraded_quorum` | `unavailable` or `servers_differ`   |
 enum class WarningKind {
   lost_lease,      ///< A lease was lost, and the application has not noticed.
   unlocked_run,    ///< A call is running unlocked because memcached is unavailable.
@@ -133,7 +134,10 @@ enum class WarningKind {
   /// A server is granting locks again after `unlocked_run`. Because this reports a recovery, it has
   /// no event and PrometheusObserver does not count it.
   locks_back,
-  evictions  ///< A fail-closed lock in the default mode uses a server that has evicted items.
+  evictions,  ///< A fail-closed lock in the default mode uses a server that has evicted items.
+  /// A server of majority locks has been failing for several seconds, so they would not survive
+  /// another failure.
+  degraded_quorum
 };
 
 /// Returns the name of the enumerator.

@@ -69,10 +69,11 @@ std::string_view to_string(GrantKind kind) noexcept {
 
 std::string_view to_string(WarningKind kind) noexcept {
   constexpr auto names = std::to_array<std::string_view>(
-      {"lost_lease",   "unlocked_run",  "failing_worker", "outage",      "not_held",
-       "self_wait",    "restart_guard", "ignored_option", "nested_wait", "long_lease",
-       "wrong_result", "early_end",     "deadlock",       "slow_holder", "conflict_under_lock",
-       "no_retry",     "overloaded",    "long_queue",     "locks_back",  "evictions"});
+      {"lost_lease",     "unlocked_run",  "failing_worker", "outage",      "not_held",
+       "self_wait",      "restart_guard", "ignored_option", "nested_wait", "long_lease",
+       "wrong_result",   "early_end",     "deadlock",       "slow_holder", "conflict_under_lock",
+       "no_retry",       "overloaded",    "long_queue",     "locks_back",  "evictions",
+       "degraded_quorum"});
   return enumerator_name(names, kind);
 }
 

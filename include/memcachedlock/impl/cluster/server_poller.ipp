@@ -4,6 +4,7 @@
 #include <exception>
 #include <optional>
 
+#include "../base/default_observer.hpp"
 #include "../base/event_buffer.hpp"
 #include "../base/failure.hpp"
 #include "../server/metadata_store.hpp"
@@ -42,18 +43,22 @@ void note_successful_probe(Server& server, Clock::time_point began) {
   server.breaker().note_probe(server.is_slow() ? Result::slow : Result::fast, began, Clock::now());
 }
 
-void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
+/// Returns the error message if the poll fails.
+std::optional<std::string> poll_now(Cluster& cluster, Server& server, milliseconds lease,
+                                    milliseconds limit) {
   try {
     const auto began = Clock::now();
     const Snapshot snapshot = read_metadata(server, {}, limit);
     note_successful_probe(server, began);
     (void)cluster.coordination().admit(server, placeholder_key(), snapshot, lease,
                                        RestartGuard::off);
+    return std::nullopt;
   } catch (const Error& error) {
     const auto kind =
         is_instance_of<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
     notify_observer(cluster.options(),
                     {.kind = kind, .server = server.name(), .detail = error.what()});
+    return error.what();
   }
 }
 
@@ -88,16 +93,33 @@ class ServerPoll final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
-    if (is_in_server_lists(*cluster, server_)) poll_now(*cluster, server_, lease_, limit);
+    if (is_in_server_lists(*cluster, server_))
+      warn_if_still_failing(cluster->options(), poll_now(*cluster, server_, lease_, limit));
     // Schedule the next poll of this server, and the first poll of any newly listed one.
     poll_servers(cluster, lease_);
     return std::nullopt;
   }
 
  private:
+  /// The quorum hides the failure from all callers, so this warning may be its only sign.
+  void warn_if_still_failing(const ClientOptions& options,
+                             const std::optional<std::string>& error) {
+    if (!error) return next_warning_at_.reset();
+    const auto now = Clock::now();
+    if (!next_warning_at_) next_warning_at_ = now + std::chrono::seconds(5);
+    if (now < *next_warning_at_) return;
+    next_warning_at_ = now + std::chrono::minutes(1);
+
+    const std::string text =
+        "majority locks have no spare server until " + server_.name() + " recovers: " + *error;
+    if (!options.observer) return report_warning(WarningKind::degraded_quorum, text);
+    notify_warning(options, WarningKind::degraded_quorum, text);
+  }
+
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
   const milliseconds lease_;
+  std::optional<Clock::time_point> next_warning_at_;  // Empty while the polls succeed.
 };
 
 class RecoveryProbe final : public Scheduler::Task {
