@@ -154,6 +154,28 @@ TEST_P(Contended, KeysThatAreFreeAgainTakeOneRoundTrip) {
   EXPECT_TRUE(set.try_lock());
 }
 
+TEST_P(Contended, RequestThatTimesOutDoesNotBlockAFreeKeyOfAServiceThatShedsLoad) {
+  FaultProxy proxy(server.port());
+  const Client hasty(proxy.address(), {.operation_timeout = 50ms, .best_effort = GetParam()});
+  const auto call = mcl::with_zlock<Conflict>(hasty, "key", [] {}, {.max_pending = 8});
+  lock_elsewhere("key", 50ms);
+  call();
+  sim::sleep(20ms);
+  proxy.arm({.fault = FaultProxy::Fault::delay_reply, .pause = 150ms});
+  call();
+  EXPECT_EQ(server.get("memcachedlock:key"), "");
+}
+
+TEST_P(Contended, FreeKeyTakesOneRoundTripUnlessAFailOpenLockShedsLoad) {
+  const auto check = [&](auto lock) {
+    lock_elsewhere("key", 30ms);
+    lock_once(mcl::Lock(client, "key"));
+    EXPECT_EQ(round_trips_of([&] { lock.lock(); }), 1);
+  };
+  check(mcl::Lock(client, "key", {.max_pending = 8}));
+  check(mcl::ZLock<Conflict>(client, "key"));
+}
+
 TEST_P(Contended, SetUsesSmallBatchesWithTheBinaryProtocol) {
   const Client binary(
       server.address(),

@@ -190,8 +190,12 @@ Response Contender::send_first_request() {
       may_queue() && stats.contended() &&
       stats.is_item_known_as_lock_record(routed_lock().item_hash());
   if (expects_to_wait_in_queue &&
-      may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters()))
-    return entry_.enqueue_or_add();
+      may_be_granted_in_time(spec(), queue_join_policy_.until, stats.waiters())) {
+    // An `add` that times out blocks a free key for one lease, during which `max_pending` would
+    // reject the calls of other hosts. A fail-open lock must not fail because a link is slow.
+    const bool may_add_blindly = !spec().is_fail_open() || spec().options.max_pending == 0;
+    return may_add_blindly ? entry_.enqueue_or_add() : entry_.enqueue();
+  }
 
   // `add` fails if there is a record, so two clients can't both find the key free.
   return last_read_result_ == LastReadResult::none ? entry_.add() : entry_.writer().read();
