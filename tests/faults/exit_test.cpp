@@ -211,7 +211,9 @@ TEST_P(ExitUnderAGuard, LetsOnlyTheLeaseExpireThatAStaticThreadWaitsFor) {
     const std::lock_guard other_guard(other);
     const std::lock_guard wanted_guard(wanted);
     released.emplace(client, "released", renewed).lock();
-    pool = std::jthread([&, other_lease = other.lease()] {
+    pool = std::jthread([&, other_lease = other.lease()](const std::stop_token& stop) {
+      while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);
+      if (mcl::Lock(client, "other", renewed).try_lock()) _exit(1);
       mcl::Lock next(client, "wanted", renewed);
       next.lock();
       std::this_thread::sleep_for(2s);

@@ -12,8 +12,10 @@ namespace memcachedlock::detail {
 /// Registers an exit handler that records the leases of the exiting thread. Idempotent.
 void record_leases_at_exit() noexcept;
 
-/// Stops renewing the exiting thread's lease on `wanted_lock`, if there is one. Its other leases
-/// are still renewed, because a global lock may protect the work that continues during the exit.
-void let_lease_of_exiting_thread_expire(const LockSpec& wanted_lock) noexcept;
+/// Stops renewing the exiting thread's lease on `wanted_lock` once a call has waited for it for a
+/// second. Otherwise the lease is renewed, because a global lock may protect the work that
+/// continues during the exit.
+void let_lease_of_exiting_thread_expire(const LockSpec& wanted_lock,
+                                        Clock::time_point waiting_since) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -29,9 +29,10 @@ void record_leases_at_exit() noexcept {
     std::atexit(record_leases_of_exiting_thread);
 }
 
-void let_lease_of_exiting_thread_expire(const LockSpec& wanted_lock) noexcept {
+void let_lease_of_exiting_thread_expire(const LockSpec& wanted_lock,
+                                        Clock::time_point waiting_since) noexcept {
   const auto* const leases = leases_of_exiting_thread.find();
-  if (leases == nullptr) return;
+  if (leases == nullptr || Clock::now() < waiting_since + std::chrono::seconds(1)) return;
   for (const auto& weak_lease : *leases) {
     const auto lease = weak_lease.lock();
     if (!lease || !lease->spec().is_same_lock(wanted_lock)) continue;

@@ -255,7 +255,7 @@ void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
 }
 
 void KeyAcquire::notify_contended() {
-  let_lease_of_exiting_thread_expire(spec());
+  let_lease_of_exiting_thread_expire(spec(), started_at_);
   if (wait_.contention_report == ContentionReport::by_later_wait) return;
   if (std::exchange(is_contended_, true)) return;
   Event event;
