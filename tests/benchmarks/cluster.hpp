@@ -52,6 +52,14 @@ inline pqxx::result execute(pqxx::connection& connection, const std::string& sql
   return pqxx::nontransaction(connection).exec(sql);
 }
 
+/// Waits until a program listens on `port` of the calling thread's host.
+inline void await_listener(int port, const std::string& name) {
+  const auto is_listening = [&] {
+    return !Program({"ss", "-ltnH", fmt::format("sport = :{}", port)}).wait().output.empty();
+  };
+  if (!eventually(is_listening)) throw std::runtime_error(name + " did not start");
+}
+
 /// The network, with memcached, PostgreSQL and Redis on host 0.
 class Cluster {
  public:
@@ -110,10 +118,7 @@ class Cluster {
 
   void start(int port, const std::vector<std::string>& command) {
     programs_.emplace_back(command);
-    const auto is_listening = [&] {
-      return !Program({"ss", "-ltnH", fmt::format("sport = :{}", port)}).wait().output.empty();
-    };
-    if (!eventually(is_listening)) throw std::runtime_error(command[0] + " did not start");
+    await_listener(port, command[0]);
   }
 
   /// Uses a child process, so that the clients do not inherit any state of the library.

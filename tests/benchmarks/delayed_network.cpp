@@ -18,6 +18,7 @@
 #include <cstring>
 #include <deque>
 #include <optional>
+#include <random>
 #include <stdexcept>
 #include <string_view>
 #include <system_error>
@@ -113,6 +114,7 @@ void DelayedNetwork::relay_packets() const {
   std::vector<pollfd> senders;
   for (const int device : devices_) senders.push_back({device, POLLIN, 0});
   std::deque<Packet> in_flight;
+  std::minstd_rand random(std::random_device{}());
   std::array<char, 2048> buffer{};  // larger than the MTU
   for (;;) {
     while (!in_flight.empty() && in_flight.front().due <= steady_clock::now()) {
@@ -126,9 +128,16 @@ void DelayedNetwork::relay_packets() const {
       if (sender.revents == 0) continue;
       const ssize_t size = checked(read(sender.fd, buffer.data(), buffer.size()), "read");
       const std::string bytes(buffer.data(), static_cast<std::size_t>(size));
-      if (const auto host = destination_of(bytes); host && *host < devices_.size()) {
-        in_flight.push_back({steady_clock::now() + one_way_->load(), devices_[*host], bytes});
-      }
+      const auto host = destination_of(bytes);
+      if (!host || *host >= devices_.size()) continue;
+
+      const Impairment impairment =
+          *host == 0 || sender.fd == devices_[0] ? impairment_->load() : Impairment{};
+      if (random() % 100 < impairment.loss_percent) continue;
+      const auto due = steady_clock::now() + one_way_->load() +
+                       std::chrono::milliseconds(impairment.added_round_trip_ms / 2);
+      in_flight.insert(std::ranges::upper_bound(in_flight, due, {}, &Packet::due),
+                       {due, devices_[*host], bytes});
     }
   }
 }

@@ -12,6 +12,11 @@
 
 #include "support/between_processes.hpp"
 
+struct Impairment {
+  int added_round_trip_ms = 0;
+  unsigned loss_percent = 0;
+};
+
 /// Each host is a network namespace that can reach only the other hosts. Hosts are numbered from 0.
 class DelayedNetwork {
  public:
@@ -30,11 +35,15 @@ class DelayedNetwork {
   /// Delays every packet between two hosts by half of `round_trip`.
   void set_delay(std::chrono::microseconds round_trip) { *one_way_ = round_trip / 2; }
 
+  /// Degrades all links of host 0.
+  void impair_first_host(Impairment impairment) { *impairment_ = impairment; }
+
  private:
   [[noreturn]] void relay_packets() const;
 
   std::vector<int> namespaces_;
   std::vector<int> devices_;
   Shared<std::atomic<std::chrono::microseconds>> one_way_;
+  Shared<std::atomic<Impairment>> impairment_;
   pid_t relay_ = -1;
 };

@@ -3,7 +3,7 @@
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
 # the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the chart beside that page.
 # run.sh --hot-key [ROUNDS [MILLISECONDS]]: builds and runs only hot_key_benchmark, which needs root.
-# run.sh --lock-kinds [ROUNDS [MILLISECONDS]]: does the same for lock_kinds_benchmark.
+# run.sh --lock-kinds and run.sh --quorum do the same for lock_kinds_benchmark and quorum_benchmark.
 # run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
 # `tests/run.sh --all` has built in build/release. Installs, builds and keeps nothing, and judges no figure.
 set -euo pipefail
@@ -23,13 +23,13 @@ else
     stunnel4 nutcracker iproute2 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-  if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds ]]; then
+  if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds || ${1:-} == --quorum ]]; then
     name=$(tr - _ <<<"${1#--}")_benchmark
     cmake --build $build --target "$name"
     exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
   cmake --build $build --target uncontended_benchmark scale_benchmark \
-    failover_benchmark outage_benchmark threads_benchmark service_benchmark \
+    quorum_benchmark outage_benchmark threads_benchmark service_benchmark \
     hot_key_benchmark lock_kinds_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
@@ -88,7 +88,7 @@ if $brief; then
     pids+=($!)
     names[$!]=${1##*/}
   }
-  start $programs/failover_benchmark
+  start $programs/quorum_benchmark 1 100
   start $programs/outage_benchmark
   start $programs/faults_benchmark
   start $programs/handler_benchmark
@@ -120,7 +120,7 @@ fi
 $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
 $programs/threads_benchmark
 $programs/service_benchmark
-$programs/failover_benchmark
+$programs/quorum_benchmark || [ $? = $skipped ]
 $programs/outage_benchmark
 $programs/faults_benchmark
 $programs/handler_benchmark
