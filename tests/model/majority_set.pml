@@ -9,11 +9,15 @@
  * majority it gives back that key or the whole set, and begins again. If it has lost a key, it releases all keys
  * and begins again.
  *
+ * With LAGGING, each client may leave out any server in its first round for a key. If the other two do not suffice, it
+ * asks that server too, and waits there only if it holds no later replica.
+ *
  * Checked: each key has one holder, though FAULTS leases end early, and any server may be skipped at any time.
  * Separate runs, in which time passes only while all clients wait or work, check:
  *   LIVE   all clients acquire the set while any one server is dead
  *   ZONES  (with LIVE) client 0 can't reach the last server, and the others can't reach the first one. Client 0
  *          acquires the set, though the others acquire it again and again.
+ *   NO_WAIT (with LAGGING) no server fails, and each client tries one key once without waiting. One of them wins.
  * Broken variants, which spin must find:
  *   IGNORE_LOSS       a client does not check its earlier keys
  *   COUNT_GIVEN_BACK  a waiter counts a replica that it has given back
@@ -53,7 +57,7 @@ typedef a_client {
   bool keeps      /* RENEW_PART: it does not give back */
 };
 a_client c[CLIENTS];
-byte dead = 3, faults, served;
+byte dead = 3, faults, served, losers;
 bool put_off;
 hidden byte j, r, freed;
 
@@ -67,6 +71,7 @@ hidden byte j, r, freed;
 #define REACHES(s) (s != dead)
 #define ALL_IN (served == CLIENTS)
 #endif
+#define HOLDS_LATER (left_out < 1 && c[i].counts[FIRST(i) + 1] || left_out < 2 && c[i].counts[FIRST(i) + 2])
 #ifdef IGNORE_LOSS
 #define LOST(i) false
 #else
@@ -132,20 +137,38 @@ inline wait_for(replica) {
 
 proctype client(byte i) {
   byte s, granted;
+  byte left_out = 3;
+  bool is_retry;
 #ifdef RENEW_PART
   if :: c[i].keeps = true :: skip fi;
 #endif
 next_key:
+#ifdef LAGGING
+  atomic { if :: !is_retry -> select (left_out : 0 .. 3) :: else -> skip fi; is_retry = true };
+#endif
   do
   :: s < 3 && !MAJORITY(i, FIRST(i)) && !LOST(i) ->
      if
-     :: REACHES(s) ->
+#ifdef LAGGING
+     :: atomic { !REACHES(s) && left_out < 3 && left_out != s && !HOLDS_LATER ->
+          if :: left_out < s -> wait_for(FIRST(i) + left_out) :: else -> skip fi;
+          left_out = 3 }
+#endif
+     :: REACHES(s) && s != left_out ->
+#ifdef NO_WAIT
+        if
+        :: d_step { holder[s] == NOBODY -> take(s) }
+        :: atomic { holder[s] != NOBODY -> losers++; assert(losers < CLIENTS) /* NO WINNER */ };
+           d_step { give_back(i) };
+end_lost:  false
+        fi;
+#endif
         wait_for(FIRST(i) + s);
         if
         :: atomic { c[i].gave_back -> granted = s; if :: s = 2 :: skip fi }
         :: else -> skip
         fi
-#ifdef LIVE
+#if defined(LIVE) || defined(NO_WAIT)
      :: else -> skip
 #else
      :: true
@@ -169,14 +192,25 @@ next_key:
   :: else -> break
   od;
 #endif
+#ifdef LAGGING
+  if
+  :: left_out < 3 && REACHES(left_out) && !MAJORITY(i, FIRST(i)) && !LOST(i) ->
+     if
+     :: !HOLDS_LATER -> wait_for(FIRST(i) + left_out)
+     :: d_step { HOLDS_LATER ->
+          if :: holder[FIRST(i) + left_out] == NOBODY -> take(FIRST(i) + left_out) :: else -> skip fi }
+     fi
+  :: else -> skip
+  fi;
+#endif
   atomic {
-    s = 0; granted = 0; c[i].gave_back = false;
+    left_out = 3; s = 0; granted = 0; c[i].gave_back = false;
 #ifndef RENEW_PART
     c[i].keeps = false;
 #endif
     if
     :: MAJORITY(i, FIRST(i)) && !LOST(i) ->
-       c[i].keys++;
+       c[i].keys++; is_retry = false;
        if :: c[i].keys < c[i].size -> goto next_key :: else -> skip fi;
        d_step {
          for (j : 0 .. CLIENTS - 1) { assert(!c[j].held) } /* TWO HOLDERS: any two sets share a key */

@@ -205,6 +205,10 @@ expect right "majority set: all get in without one server" -DLIVE
 expect_long right "majority set: 3 get in without one server" -DLIVE -DCLIENTS=3
 expect_long right "majority set: across zones, 2 others" -DLIVE -DZONES -DCLIENTS=3
 expect right "majority set: a waiter gets in across zones" -DLIVE -DZONES
+expect right "majority set: different servers left out" -DLAGGING -DKEYS=1
+expect right "majority set: all get in, servers left out" -DLIVE -DLAGGING -DFAULTS=0
+expect right "majority set: zones, servers left out" -DLIVE -DZONES -DLAGGING -DKEYS=1
+expect right "majority set: one of 3 tries wins" -DNO_WAIT -DLAGGING -DKEYS=1 -DCLIENTS=3 -DFAULTS=0
 for variant in IGNORE_LOSS COUNT_GIVEN_BACK; do
   expect_long wrong "majority set: $variant" -D$variant
 done

@@ -227,7 +227,7 @@ int TcpSocket::shutdown(int how) {
 
 void TcpSocket::send(Kind kind, std::string_view bytes) {
   if (host_.is_off) return;
-  in_flight_.push_back({kind, std::string(bytes), arrival()});
+  in_flight_.push_back({kind, std::string(bytes), arrival() + host_.lag});
   if (in_flight_.size() == 1) await_first_segment();
 }
 
@@ -243,7 +243,9 @@ const Host* TcpSocket::remote_host() const {
 }
 
 void TcpSocket::deliver_first_segment() {
-  if (const Host* const to = remote_host(); to != nullptr && is_cut_off(host_, *to)) {
+  const Host* const to = remote_host();
+  const bool is_syn = in_flight_.front().kind == Kind::open;
+  if (to != nullptr && (is_cut_off(host_, *to) || (is_syn && to->drops_syns))) {
     // Nothing is sent again by a host without power, or for a connection that was given up.
     if (host_.is_off || (state_ == State::closed && peer_ == nullptr)) return in_flight_.clear();
     back_off_ = std::clamp<Time>(2 * back_off_, 200ms, 8s);

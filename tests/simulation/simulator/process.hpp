@@ -19,6 +19,8 @@ struct Host {
   Time stalled_until{};        ///< The latest end of a stall or a pause of its threads.
   int threads_left = 1 << 30;  ///< That it may start. Each one that ends adds one.
   int threads_started = 0;
+  Time lag{};                        ///< Is added to the latency of the TCP segments that it sends.
+  bool drops_syns = false;           ///< New connections to it time out, whereas open ones work.
   std::size_t most_connections = 0;  ///< That it has had open to one server at a time.
 };
 /// The host of the calling thread.

@@ -38,6 +38,11 @@ void strike_process(World& world, Blow blow, const sim::Process& process, Time l
 void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
   if (blow == Blow::pause_server) {
     fleet[at].pause(length);
+  } else if (blow == Blow::slow_down_server) {
+    sim::Host& host = fleet[at].host();
+    host.lag = between(15ms, 400ms);
+    sim::note("{} lags by {:.6f} s", host.name, sim::in_seconds(host.lag));
+    sim::at(sim::now() + length, [&host] { host.lag = {}; });
   } else if (blow == Blow::break_names) {
     chance(0.5) ? fleet.withdraw_name(at) : fleet.publish_name(at, between(10ms, 5s));
     sim::sleep(std::min<Time>(length, 3s));
@@ -146,7 +151,10 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
   sim::note("the faults end");
   sim::faults = {.preempt = plan.faults.preempt};
   sim::heal_network();
-  for (std::size_t at = 0; at < world.fleet.size(); ++at) world.fleet[at].resume();
+  for (std::size_t at = 0; at < world.fleet.size(); ++at) {
+    world.fleet[at].resume();
+    world.fleet[at].host().lag = {};
+  }
   world.faults_ended = sim::now();
 }
 

@@ -141,6 +141,7 @@ void draw_harmless_faults(Plan& plan) {
 void draw_server_faults(Plan& plan, double probability) {
   if (uses("partitions", probability)) plan.blows.push_back(Blow::partition);
   if (uses("pauses of servers", probability)) plan.blows.push_back(Blow::pause_server);
+  if (uses("slow servers", probability)) plan.blows.push_back(Blow::slow_down_server);
   if (uses("restarts", probability)) plan.blows.push_back(Blow::restart_server);
   if (uses("flushes", probability / 2)) plan.blows.push_back(Blow::flush_server);
 }

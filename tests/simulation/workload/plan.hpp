@@ -32,6 +32,7 @@ enum class Blow {
   pause_client,
   partition,
   pause_server,
+  slow_down_server,
   break_names,
   restart_server,
   flush_server,
@@ -46,7 +47,7 @@ constexpr bool strikes_a_client(Blow blow) {
 }
 constexpr bool delays_answers(Blow blow) {
   return blow == Blow::pause_client || blow == Blow::partition || blow == Blow::pause_server ||
-         blow == Blow::break_names;
+         blow == Blow::slow_down_server || blow == Blow::break_names;
 }
 
 enum class Move { none, add_server, replace_server, drop_dead_server };

@@ -1,0 +1,229 @@
+// Majority locks while one of their servers is slow, hung or rejects connections.
+#include <deque>
+
+#include "event_loop.hpp"
+#include "scenario.hpp"
+#include "support/contains.hpp"
+#include "support/lock_once.hpp"
+
+namespace lagging_server_test {
+namespace {
+
+using Client = mcl::MemcachedClient;
+
+struct QuorumWarnings final : mcl::Observer {
+  void on_event(const mcl::Event& /*event*/) override {}
+  void on_warning(mcl::WarningKind kind, std::string_view text) override {
+    if (kind == mcl::WarningKind::degraded_quorum) texts.emplace_back(text);
+  }
+  std::vector<std::string> texts;
+};
+
+/// The list has five servers. The parameter is the rank that the sick one has for "key".
+class LaggingServer : public testing::TestWithParam<std::size_t> {
+ protected:
+  LaggingServer() {
+    lock_once(mcl::MajorityLock(client, "first"));
+    sim::sleep(40s);  // The first polls start the restart guards of the other servers.
+  }
+
+  [[nodiscard]] Client new_client() const {
+    std::string list;
+    for (const sim::Server& server : servers) list += server.address() + ",";
+    return Client(list, {.observer = warnings});
+  }
+  [[nodiscard]] sim::Server& at_rank(std::size_t rank) {
+    const auto* const home =
+        std::ranges::find(servers, client.server_of("key").to_string(), &sim::Server::address);
+    return servers.at((static_cast<std::size_t>(home - servers.data()) + rank) % servers.size());
+  }
+  [[nodiscard]] static std::size_t other_rank(std::size_t offset) {
+    return (GetParam() + offset) % 3;
+  }
+  [[nodiscard]] static std::string item(std::size_t rank) {
+    return std::array{"memcachedlock:key", "memcachedlock:^1^key", "memcachedlock:^2^key"}.at(rank);
+  }
+  [[nodiscard]] bool is_locked_at(std::size_t rank) {
+    return !at_rank(rank).get(item(rank)).empty();
+  }
+  void block(std::size_t rank) {
+    const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
+    at_rank(rank).ask("set " + item(rank) + " 0 0 " + std::to_string(record.size()) + "\r\n" +
+                      record);
+  }
+  void unblock(std::size_t rank) { at_rank(rank).ask("delete " + item(rank)); }
+  /// Returns when the client's polls have measured the latency.
+  void slow_down(sim::Time lag) {
+    sick.host().lag = lag;
+    sim::sleep(17s);
+  }
+  [[nodiscard]] bool uses_first_two_servers() {
+    mcl::MajorityLock lock(client, "key");
+    lock.lock();
+    const bool result = is_locked_at(0) && is_locked_at(1);
+    EXPECT_EQ(lock.release(), mcl::Release::released);
+    return result;
+  }
+
+  std::array<sim::Server, 5> servers;
+  const std::shared_ptr<QuorumWarnings> warnings = std::make_shared<QuorumWarnings>();
+  const Client client = new_client();
+  sim::Server& sick = at_rank(GetParam());
+};
+
+TEST_P(LaggingServer, DelaysNoKindOfLock) {
+  slow_down(100ms);
+  for (const mcl::Mode mode : {mcl::Mode::exclusive, mcl::Mode::shared}) {
+    mcl::LockSet set(client, {"a", "b", "c", "key"},
+                     {.renew = true, .mode = mode, .majority = true});
+    const sim::Time began = sim::now();
+    EXPECT_TRUE(set.try_lock());
+    EXPECT_TRUE(set.extend());
+    EXPECT_EQ(set.release(), mcl::Release::released);
+    EXPECT_TRUE(event_loop::acquire(set).get());
+    EXPECT_EQ(event_loop::release(set).get(), mcl::Release::released);
+    EXPECT_LT(sim::now() - began, 50ms);
+  }
+}
+
+TEST_P(LaggingServer, IsUsedAgainSoonAfterItHasRecovered) {
+  slow_down(50ms);
+  sick.host().lag = {};
+  EXPECT_EQ(uses_first_two_servers(), GetParam() == 2);
+  sim::sleep(600ms);
+  EXPECT_TRUE(uses_first_two_servers());
+}
+
+TEST_P(LaggingServer, IsLeftOutDuringAndJustAfterAStall) {
+  sick.pause(500ms);
+  const std::jthread stalled([&] { (void)uses_first_two_servers(); });
+  sim::sleep(20ms);
+  std::string neighbor = "k";
+  while (client.server_of(neighbor) != client.server_of("key")) neighbor += 'k';
+  EXPECT_LT(sim::time_of([&] { lock_once(mcl::MajorityLock(client, neighbor)); }), 10ms);
+  sim::sleep(4s);
+  EXPECT_EQ(uses_first_two_servers(), GetParam() == 2);
+  sim::sleep(2s);
+  EXPECT_TRUE(uses_first_two_servers());
+}
+
+TEST_P(LaggingServer, IsUsedByTheSameTryLockIfAnotherFails) {
+  for (const std::size_t offset : {1U, 2U}) {
+    slow_down(100ms);
+    sim::Server& other = at_rank(other_rank(offset));
+    other.lets_pass = [](const sim::Host&) { return false; };
+    mcl::MajorityLock lock(client, "key");
+    EXPECT_TRUE(lock.try_lock());
+    other.lets_pass = [](const sim::Host&) { return true; };
+  }
+}
+
+TEST_P(LaggingServer, IsAwaitedOnlyInTheCommonOrder) {
+  slow_down(30ms);
+  const std::size_t failed = GetParam() == 2 ? 1 : 2;
+  at_rank(failed).stop();
+  block(GetParam());
+  const std::jthread waiter([&] { lock_once(mcl::MajorityLock(client, "key")); });
+  sim::sleep(300ms);
+  EXPECT_TRUE(contains(sick.get(item(GetParam())), "@p0:"));
+  EXPECT_TRUE(GetParam() > 0 || !is_locked_at(1));
+  unblock(GetParam());
+}
+
+TEST_P(LaggingServer, IsNotLeftOutDuringTheRestartGuardOfAnother) {
+  at_rank(other_rank(2)).restart();
+  slow_down(30ms);
+  block(GetParam());
+  const long writes = at_rank(other_rank(1)).counted({"cmd_set"});
+  EXPECT_FALSE(mcl::MajorityLock(client, "key").try_lock());
+  EXPECT_EQ(at_rank(other_rank(1)).counted({"cmd_set"}) > writes, GetParam() == 2);
+}
+
+TEST_P(LaggingServer, NeitherDelaysAWaiterNorShortensItsLease) {
+  slow_down(400ms);
+  const std::size_t awaited = GetParam() == 2 ? 1 : 2;
+  for (const sim::Time wait : {150ms, 2000ms}) {
+    block(awaited);
+    std::jthread waiter([&] {
+      mcl::MajorityLock lock(client, "key", {.timeout = 5s});
+      lock.lock();
+      EXPECT_GT(lock.remaining(), 4940ms);
+      EXPECT_FALSE(is_locked_at(GetParam()));
+      (void)lock.release();
+    });
+    sim::sleep(wait);
+    unblock(awaited);
+  }
+}
+
+TEST_P(LaggingServer, IsReleasedLast) {
+  mcl::MajorityLock lock(client, "key", {.renew = true});
+  lock.lock();
+  slow_down(400ms);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(lock.extend()); }), 400ms, 1300ms));
+  const std::jthread next([&] {
+    sim::sleep(5ms);
+    EXPECT_TRUE(mcl::MajorityLock(client, "key").try_lock());
+  });
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  EXPECT_FALSE(is_locked_at(GetParam()));
+}
+
+TEST_P(LaggingServer, LeavesOneWinnerAmongClientsThatDisagree) {
+  slow_down(20ms);
+  for (int round = 0; round < 30; ++round) {
+    int winners = 0;
+    const auto run_job = [&](const Client& own_client) {
+      sim::sleep(sim::between(1ms, 200ms));
+      mcl::MajorityLock lock(own_client, "key");
+      winners += lock.try_lock() ? 1 : 0;
+      sim::sleep(2s);
+    };
+    {
+      const sim::Process first([&] { run_job(new_client()); });
+      const sim::Process second([&] { run_job(new_client()); });
+      run_job(client);
+    }
+    EXPECT_EQ(winners, 1);
+  }
+}
+
+TEST_P(LaggingServer, ThatRejectsConnectionsIsNotTriedForEveryLock) {
+  std::deque<mcl::MajorityLock> locks;
+  const auto lock_more = [&] {
+    for (int count = 0; count < 200; ++count)
+      locks.emplace_back(client, std::to_string(locks.size()), mcl::LockOptions{.renew = true})
+          .lock();
+    sim::sleep(1s);
+  };
+  lock_more();
+  int attempts = 0;
+  sick.lets_pass = [&](const sim::Host&) { return ++attempts == 0; };
+  lock_more();
+  for (mcl::MajorityLock& lock : locks) {
+    EXPECT_TRUE(lock.extend());
+    EXPECT_EQ(lock.release(), mcl::Release::released);
+  }
+  // Each of about 25 probes opens six connections to diagnose its failure.
+  EXPECT_LT(attempts, 200);
+  sick.stop();
+}
+
+TEST_P(LaggingServer, CausesAWarningOnlyIfItKeepsFailing) {
+  for (int hiccup = 0; hiccup < 5; ++hiccup) {
+    sick.pause(4s);
+    sim::sleep(13s);
+  }
+  EXPECT_TRUE(warnings->texts.empty());
+  sick.stop();
+  sim::sleep(11s);
+  ASSERT_EQ(warnings->texts.size(), 1U);
+  EXPECT_TRUE(contains(warnings->texts[0], "no spare server until " + sick.address()));
+  sim::sleep(70s);
+  EXPECT_EQ(warnings->texts.size(), 2U);
+}
+
+INSTANTIATE_TEST_SUITE_P(Rank, LaggingServer, testing::Values(0, 1, 2));
+
+}  // namespace
+}  // namespace lagging_server_test
