@@ -6,6 +6,7 @@
 #pragma once
 
 #include <optional>
+#include <variant>
 
 #include "../waiting/backoff.hpp"
 #include "../waiting/local_queue.hpp"
@@ -17,6 +18,24 @@ namespace memcachedlock::detail {
 
 /// Acquires one key on one server. If the key is contended, waits behind the other threads of this
 /// process (in the local queue), and then polls memcached with backoff.
+///
+/// Between two attempts, the acquire is in one of these states:
+///
+///     state         next attempt                    queue entry
+///     Direct        at `poll_at_`                   none, because it must line up locally first
+///     InLocalQueue  when the local queue wakes it   the front thread's, which the next one
+///     inherits Independent   at `poll_at_`                   its own, which no other thread
+///     inherits Outage        at `poll_at_`                   its own, if it had one when the
+///     request failed
+///
+/// It starts as Direct or, unless may_share_queue_entry(), as Independent. The transitions are:
+///
+///     Direct        -> InLocalQueue  the key is contended
+///     InLocalQueue  -> Direct        a restart guard blocks the key, the process forks, or the
+///                                    acquire ends
+///     any           -> Outage        a request fails with OnUnavailable::retry
+///     Outage        -> Independent   the server responds, and Outage::is_independent is set
+///     Outage        -> Direct        the server responds otherwise (InLocalQueue, if contended)
 class SingleAcquire final : public KeyAcquire {
  public:
   SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
@@ -41,21 +60,21 @@ class SingleAcquire final : public KeyAcquire {
   /// waiting for the restart pause (the 1.5 s in which only earlier holders may lock), during which
   /// it cannot time out.
   enum class NextAction { retry_now, wait, paused, done };
-  /// How the acquire spends the time until its next step.
-  enum class Sleep {
-    /// Sleeps on its own until `poll_at_`, or until it is notified that it got the lock. A new
-    /// acquire starts in this state with `poll_at_` in the past.
-    until_poll,
-    /// Sleeps in this process's queue of waiters for the key until that queue wakes it.
-    in_local_queue,
-    /// Does not sleep, because an asynchronous acquire was redirected to another server and
-    /// continues immediately in that server's thread pool.
-    none
+
+  struct Direct {};
+  using InLocalQueue = LocalQueue::Waiter;
+  struct Independent {};
+  struct Outage {
+    std::exception_ptr error;  ///< Is thrown if the wait times out.
+    bool is_independent;       ///< The acquire has kept its queue entry, or may not share one.
   };
-  /// What happens to this acquire's place in the queue in memcached when it leaves the local queue.
-  enum class QueueEntryPolicy {
-    pass_to_next_thread,  ///< The next waiting thread takes over the queue position.
-    keep_during_outage    ///< The acquire keeps the position and waits on its own.
+  using State = std::variant<Direct, InLocalQueue, Independent, Outage>;
+
+  /// What the next attempt is, in any State. This matters only to an asynchronous acquire.
+  enum class NextAttempt {
+    first,      ///< It is made even if the deadline has just passed.
+    repeated,   ///< It is not made after the deadline.
+    redirected  ///< It continues the last one at once, in the thread pool of another server.
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -64,7 +83,14 @@ class SingleAcquire final : public KeyAcquire {
     return joint_acquire_.lock();
   }
 
-  [[nodiscard]] Sleep sleep() const noexcept;
+  template <class Alternative>
+  [[nodiscard]] bool is() const noexcept {
+    return std::holds_alternative<Alternative>(state_);
+  }
+  /// REQUIRES: is<InLocalQueue>().
+  [[nodiscard]] InLocalQueue& waiter() noexcept { return *std::get_if<InLocalQueue>(&state_); }
+  [[nodiscard]] bool is_redirected() const { return next_attempt_ == NextAttempt::redirected; }
+
   /// Returns when the next step is due, or nullopt if the acquire has finished.
   std::optional<Clock::time_point> run_step(bool cancelled);
   /// Returns false if this step must not send a request to memcached.
@@ -80,6 +106,8 @@ class SingleAcquire final : public KeyAcquire {
   /// Returns whether the acquire may wait behind other threads in the local queue. It may not if
   /// other threads or processes use the same owner. Once that owner got the lock, this acquire
   /// should reenter it, but would be stuck behind threads that are waiting for the owner's release.
+  [[nodiscard]] bool may_share_queue_entry() const;
+  /// Returns whether the acquire is in the local queue, or would join it to wait for a holder.
   [[nodiscard]] bool uses_local_queue() const;
   /// Returns whether the owner already has a lease on this key, which may have been lost.
   [[nodiscard]] bool is_nested() const;
@@ -102,23 +130,15 @@ class SingleAcquire final : public KeyAcquire {
   void end_as_timed_out();
   /// Leaves the local queue. If the process has a place in the queue in memcached that no other
   /// thread takes over, returns that place, and the caller must remove it.
-  std::optional<QueueEntry> leave_local_queue() noexcept;
+  std::optional<QueueEntry> leave_local_queue(bool keeps_queue_entry = false) noexcept;
 
   const OwnerId& owner_;
   // Sends the lock requests to the key's server, or to both its old and new server while the server
   // list is being changed.
   JointAcquire joint_acquire_;
-  // This acquire's place in the local queue, if it has joined.
-  std::optional<LocalQueue::Waiter> waiter_;
-  QueueEntryPolicy queue_entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
+  State state_;
+  NextAttempt next_attempt_ = NextAttempt::first;
   Backoff backoff_;
-  // Whether the current attempt must continue in the thread pool of another server.
-  bool is_switching_server_ = false;
-  // Whether a request has been sent. If so, an asynchronous acquire sends no further request after
-  // its deadline.
-  bool has_sent_request_ = false;
-  // The error of the last attempt, while the acquire is retrying through an outage.
-  std::exception_ptr outage_error_;
   // How many waiting threads may follow this one, once it has got the lock.
   std::size_t free_slots_ = 0;
   // When to poll memcached next. Unused while the acquire is in the local queue, which keeps its

@@ -97,7 +97,9 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitC
     : KeyAcquire(owner, wait),
       owner_(owner),
       joint_acquire_(spec, owner, wait),
-      backoff_(spec->options) {}
+      backoff_(spec->options) {
+  if (!may_share_queue_entry()) state_.emplace<Independent>();
+}
 
 // One step
 
@@ -107,19 +109,15 @@ std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
   // FailFastScope, this step fails immediately if another request to the server has timed out since
   // the step became due.
   std::optional<FailFastScope> fail_fast_scope;
-  if (wait().mode == WaitMode::event_loop || waiter_) fail_fast_scope.emplace(next_step_due_);
+  if (wait().mode == WaitMode::event_loop || is<InLocalQueue>())
+    fail_fast_scope.emplace(next_step_due_);
 
   const auto due = run_step(cancelled);
   if (!due) return std::nullopt;
   return NextStep{.due = *due,
                   .server = &server(),
                   .socket = joint_acquire_.is_queued() ? &server().notifier().socket() : nullptr,
-                  .is_in_local_queue = sleep() == Sleep::in_local_queue};
-}
-
-SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
-  if (is_switching_server_) return Sleep::none;
-  return waiter_ ? Sleep::in_local_queue : Sleep::until_poll;
+                  .is_in_local_queue = is<InLocalQueue>() && !is_redirected()};
 }
 
 /// On the fast path (the first step for an uncontended key), none of the early returns apply and
@@ -129,14 +127,14 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
   // Ask this process's queue of waiters whether the acquire should keep sleeping. If a holder in
   // this process has passed the lock directly to this acquire, accept the lock.
-  if (sleep() == Sleep::in_local_queue) {
+  if (is<InLocalQueue>() && !is_redirected()) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
         .should_end_now = cancelled || is_notified,
         .is_queued_in_memcached =
             joint_acquire_.is_held_at_first_server_only() || joint_acquire_.is_queued()};
     std::optional<Handoff> handoff;
-    if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
+    if (const auto until = waiter().sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
       HandedOffLock handed_off(routed_lock().spec(), *std::move(handoff));
       if (attempt(&handed_off) == NextAction::done) return std::nullopt;
@@ -144,46 +142,45 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   }
 
   if (cancelled) end_as_cancelled();
-  if (is_notified && waiter_) waiter_->poll_after({});
+  if (is_notified && is<InLocalQueue>()) waiter().poll_after({});
 
   // Outside the local queue, the acquire has to track its own poll time, so go back to sleep if
   // this step came early.
   const bool is_before_poll_time =
-      sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
+      !is<InLocalQueue>() && !is_redirected() && !is_notified && Clock::now() < poll_at_;
   if (is_before_poll_time && !wait().has_deadline_passed()) return wait().next_check(poll_at_);
 
   const NextAction action = prepare_attempt() ? attempt(nullptr) : NextAction::wait;
   if (action == NextAction::done) return std::nullopt;
 
-  if (action != NextAction::paused && sleep() != Sleep::none && wait().has_deadline_passed()) {
+  if (action != NextAction::paused && !is_redirected() && wait().has_deadline_passed()) {
     end_as_timed_out();
     return std::nullopt;
   }
 
   // In the local queue, the next step is due immediately, because that step asks the queue how long
   // to sleep.
-  next_step_due_ = sleep() == Sleep::until_poll ? wait().next_check(poll_at_) : Clock::now();
+  next_step_due_ =
+      is<InLocalQueue>() || is_redirected() ? Clock::now() : wait().next_check(poll_at_);
   return next_step_due_;
 }
 
 bool SingleAcquire::prepare_attempt() {
-  if (is_switching_server_) {
-    // The previous step was redirected to another server, and this step continues the same attempt
-    // in that server's thread pool.
-    is_switching_server_ = false;
+  if (is_redirected()) {
+    next_attempt_ = NextAttempt::repeated;
     return true;
   }
   if (is_too_late_for_async_attempt()) return false;
-  return !waiter_ || prepare_poll();
+  return !is<InLocalQueue>() || prepare_poll();
 }
 
 bool SingleAcquire::prepare_poll() {
-  if (!waiter_->may_poll()) return false;
+  if (!waiter().may_poll()) return false;
 
   // Take over the place in the queue in memcached that an earlier thread left when it gave up, so
   // that this process does not have to queue again at the back.
   if (!joint_acquire_.is_held_at_first_server_only()) {
-    if (auto queue_entry = waiter_->take_queue_entry())
+    if (auto queue_entry = waiter().take_queue_entry())
       joint_acquire_.adopt_queue_entry(*std::move(queue_entry));
   }
   return true;
@@ -192,7 +189,8 @@ bool SingleAcquire::prepare_poll() {
 SingleAcquire::NextAction SingleAcquire::attempt(HandedOffLock* handed_off) {
   try {
     const NextAction action = try_acquire(handed_off);
-    outage_error_ = nullptr;
+    if (is<Outage>() && uses_local_queue()) state_.emplace<Direct>();
+    if (is<Outage>()) state_.emplace<Independent>();
     return action;
   } catch (const Error& error) {
     return handle_error(error);
@@ -219,19 +217,19 @@ SingleAcquire::NextAction SingleAcquire::try_acquire(HandedOffLock* handed_off) 
     // A failure from here on is this call's own. Retrying it at once would put the call at the back
     // of the local queue, behind the later calls that have not left that queue yet.
     wait().queued_call = nullptr;
-    has_sent_request_ = true;
+    next_attempt_ = NextAttempt::repeated;
   }
   const Contender::QueueJoinPolicy join_policy = queue_join_policy();
   KeyStats& stats = spec().stats;
   for (;; handed_off = nullptr) {
     // Mark the request as in flight, so that threads arriving meanwhile join the local queue
     // instead of sending their own.
-    if (!waiter_) stats.begin_request();
+    if (!is<InLocalQueue>()) stats.begin_request();
     auto result = joint_acquire_.try_acquire(
         handed_off != nullptr ? Contender::QueueJoinPolicy{} : join_policy, handed_off);
     // If the request throws, end_request() is skipped. That is harmless, because the key stops
     // counting as having a request in flight after 1 s.
-    if (!waiter_) stats.end_request();
+    if (!is<InLocalQueue>()) stats.end_request();
 
     const NextAction action = handle_result(std::move(result));
     if (action != NextAction::retry_now) return action;
@@ -264,15 +262,18 @@ SingleAcquire::NextAction SingleAcquire::handle_result(JointAcquire::Result&& re
     return pause_for(busy->pause);
   }
   assert(std::holds_alternative<JointAcquire::RetryNow>(result));
-  is_switching_server_ = true;
+  next_attempt_ = NextAttempt::redirected;
   return NextAction::wait;
 }
 
 // Waiting
 
+bool SingleAcquire::may_share_queue_entry() const {
+  return wait().mode != WaitMode::no_wait && !spec().has_shared_owner();
+}
+
 bool SingleAcquire::uses_local_queue() const {
-  return wait().mode != WaitMode::no_wait && !spec().has_shared_owner() &&
-         queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+  return is<Outage>() ? !std::get<Outage>(state_).is_independent : !is<Independent>();
 }
 
 bool SingleAcquire::is_nested() const {
@@ -280,12 +281,11 @@ bool SingleAcquire::is_nested() const {
 }
 
 bool SingleAcquire::join_local_queue_if_contended() {
-  const bool may_join_local_queue = !waiter_ && uses_local_queue() && !outage_error_;
-  if (!may_join_local_queue || !should_join_local_queue(spec(), wait())) return false;
+  if (!is<Direct>() || !should_join_local_queue(spec(), wait())) return false;
   // During a server list change, the queued threads may be waiting for this acquire's own entry.
   if (joint_acquire_.is_held_at_first_server_only()) return false;
 
-  waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
+  state_.emplace<InLocalQueue>(joint_acquire_.lock_request(), wait().wake);
   if (prepare_poll()) return false;
   notify_contended();
   return true;
@@ -295,7 +295,8 @@ bool SingleAcquire::join_local_queue_if_contended() {
 /// share one place there, which belongs to the thread at the front. A thread that can use the local
 /// queue must therefore reach its front before it may queue in memcached.
 Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
-  const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
+  const bool may_own_queue_entry =
+      is<InLocalQueue>() ? std::get<InLocalQueue>(state_).is_at_front() : !uses_local_queue();
   const bool may_queue_in_memcached = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue_in_memcached ? wait().deadline.value_or(Clock::time_point::max())
                                           : Contender::do_not_queue,
@@ -304,22 +305,23 @@ Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
 
 SingleAcquire::NextAction SingleAcquire::back_off(const Contention& contention) {
   notify_contended();
-  if (!uses_local_queue() || waiter_) return pause_for(backoff_.after(contention, Clock::now()));
+  if (!uses_local_queue() || is<InLocalQueue>())
+    return pause_for(backoff_.after(contention, Clock::now()));
 
   // The first attempt was made without joining the local queue, so it could not join the queue in
   // memcached either. Join the local queue now and retry without a pause, so that this thread
   // queues in memcached right away if it is at the front.
-  waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
+  state_.emplace<InLocalQueue>(joint_acquire_.lock_request(), wait().wake);
   return pause_for({});
 }
 
 SingleAcquire::NextAction SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
-  if (waiter_) waiter_->poll_after(time);
+  if (is<InLocalQueue>()) waiter().poll_after(time);
   // During a server list change, this acquire may already hold the key at one of its two servers.
   // If other threads are ahead of it, it may now sleep for a long time, so it releases the key to
   // avoid blocking other clients.
-  if (waiter_ && !waiter_->is_at_front()) joint_acquire_.release_at_first_server();
+  if (is<InLocalQueue>() && !waiter().is_at_front()) joint_acquire_.release_at_first_server();
   return NextAction::wait;
 }
 
@@ -347,7 +349,7 @@ SingleAcquire::NextAction SingleAcquire::wait_for_restart_guard(
   // The restart pause (the 1.5 s in which only earlier holders may lock) does not count against the
   // wait timeout, so even a try_lock() tries again after it.
   if (blocked_by_guard.is_restart_pause) {
-    has_sent_request_ = false;
+    next_attempt_ = NextAttempt::first;
     return wait().wait_for_restart_pause(blocked_by_guard.until) ? NextAction::paused
                                                                  : NextAction::wait;
   }
@@ -373,7 +375,7 @@ bool SingleAcquire::is_too_late_for_async_attempt() const {
   const bool is_try_lock = *deadline <= started();
   const auto request_cutoff = *deadline + spec().cluster->options().operation_timeout;
   const bool is_past_request_cutoff = !is_try_lock && Clock::now() >= request_cutoff;
-  return is_past_request_cutoff || has_sent_request_;
+  return is_past_request_cutoff || next_attempt_ == NextAttempt::repeated;
 }
 
 // Errors
@@ -391,7 +393,7 @@ SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
   Event event;
   event.kind = server_lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
-  if (!outage_error_ || !spec().retries(error)) routed_lock().notify(event);
+  if (!is<Outage>() || !spec().retries(error)) routed_lock().notify(event);
   if (spec().retries(error)) return retry_later(error);
 
   // OnUnavailable::proceed covers outages only. A server list mismatch is a configuration error, so
@@ -412,13 +414,12 @@ SingleAcquire::NextAction SingleAcquire::handle_error(const Error& error) {
 /// server responds again, unless it already has a place in the queue in memcached.
 SingleAcquire::NextAction SingleAcquire::retry_later(const Error& error) {
   if (!wait().has_deadline_passed()) warn_of_outage(error);
-  outage_error_ = std::current_exception();
   wait().has_waited_for_server = true;
 
-  queue_entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
-                                                   : QueueEntryPolicy::pass_to_next_thread;
-  if (const auto queue_entry = leave_local_queue())
+  const bool keeps_queue_entry = joint_acquire_.is_queued();
+  if (const auto queue_entry = leave_local_queue(keeps_queue_entry))
     schedule_removal(queue_entry->lock, queue_entry->acquisition_id, WasStored::yes);
+  state_ = Outage{std::current_exception(), keeps_queue_entry || !may_share_queue_entry()};
 
   const milliseconds pause = retry_backoff + random_time_below(2 * retry_backoff);
   poll_at_ = Clock::now() + pause;
@@ -435,9 +436,9 @@ void SingleAcquire::end_as_cancelled() {
 }
 
 void SingleAcquire::end_as_timed_out() {
-  if (outage_error_) {
+  if (is<Outage>()) {
     notify_given_up(GiveUp::unavailable);
-    std::rethrow_exception(outage_error_);
+    std::rethrow_exception(std::get<Outage>(state_).error);
   }
   joint_acquire_.release_at_first_server();
   joint_acquire_.shorten_unconfirmed_grants();
@@ -447,7 +448,7 @@ void SingleAcquire::end_as_timed_out() {
 
 SingleAcquire::~SingleAcquire() {
   (void)detect_fork();
-  if (outage_error_) SingleAcquire::abandon();
+  if (is<Outage>()) SingleAcquire::abandon();
   joint_acquire_.release_at_first_server();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
@@ -463,20 +464,18 @@ void SingleAcquire::abandon() noexcept {
 
 void SingleAcquire::reset_after_fork() noexcept {
   joint_acquire_.forget();
-  waiter_.reset();
-  is_switching_server_ = false;
+  if (is<InLocalQueue>()) state_.emplace<Direct>();
+  if (is_redirected()) next_attempt_ = NextAttempt::repeated;
 }
 
-std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
-  if (!waiter_) return std::nullopt;
+std::optional<QueueEntry> SingleAcquire::leave_local_queue(bool keeps_queue_entry) noexcept {
+  if (!is<InLocalQueue>()) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  const bool next_thread_inherits_entry =
-      queue_entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
-  auto entries_to_remove = waiter_->dequeue(
-      next_thread_inherits_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
-      result().is_locked() ? Outcome::acquired : Outcome::gave_up, free_slots_);
-  waiter_.reset();
+  auto entries_to_remove =
+      waiter().dequeue(keeps_queue_entry ? std::nullopt : joint_acquire_.detach_queue_entry(),
+                       result().is_locked() ? Outcome::acquired : Outcome::gave_up, free_slots_);
+  state_.emplace<Direct>();
 
   if (entries_to_remove.unused_handed_off_lock)
     schedule_removal(entries_to_remove.unused_handed_off_lock->lock,
