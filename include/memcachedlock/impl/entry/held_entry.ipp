@@ -70,22 +70,16 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
   if (entry.cache_generation.may_have_ended_before(snapshot)) return false;
 
   const bool was_removal_sent = !std::exchange(release.reads_first, false);
-  // If a deletion has succeeded, the append behind it may have reached the next holder's record.
-  const bool was_only_appended = !may_delete_record(entry);
-  bool was_lost = !was_removal_sent || snapshot.lock;  // An unreadable item is not ours.
-  if (auto record = parse_record(snapshot.lock, entry.acquisition_id)) {
-    if (record->includes(entry.acquisition_id)) {
-      entry.record = *std::move(record);
-      entry.cas = snapshot.lock->cas;
-      return true;
-    }
+  auto [state, vacated] = evaluate_removal(entry.lock.server(), entry.lock->key,
+                                           entry.acquisition_id, snapshot, entry.record, entry.cas);
+  if (state == RemovalResult::State::still_present) return true;
 
-    announce_removal(entry.lock.server(), entry.lock->key, *record, snapshot);
-    was_lost =
-        !was_removal_sent || (was_only_appended && was_gone_before_append(*record, snapshot));
-    vacated_records.push_back({&entry.lock->key, *std::move(record), snapshot.lock->cas});
-  }
-  release.outcome = was_lost ? Release::lost : Release::released;
+  // If a deletion has succeeded, the append behind it may have reached the next holder's record.
+  const bool may_be_next_record = vacated && may_delete_record(entry);
+  const bool was_lost = state == RemovalResult::State::was_already_gone && !may_be_next_record;
+  if (vacated)
+    vacated_records.push_back({&entry.lock->key, *std::move(vacated), snapshot.lock->cas});
+  release.outcome = was_lost || !was_removal_sent ? Release::lost : Release::released;
   return false;
 }
 

@@ -55,15 +55,17 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
 [[nodiscard]] std::string release_log_ops(const Key& key, const Record& record,
                                           const std::string& acquisition_id);
 
-/// Returns whether the log proves that our entry was gone before we appended its removal. It does
-/// not if the removal is missing from the log (after a compaction or a flush), or if it was resent,
-/// because its first copy may have removed the entry.
-[[nodiscard]] bool was_gone_before_append(const Record& record, const Snapshot& snapshot);
+/// What the response to an appended removal shows. The state is `unknown` if the entry is gone, but
+/// nothing proves whether that append removed it.
+struct RemovalResult {
+  enum class State { still_present, removed, was_already_gone, unknown } state;
+  std::optional<Record> vacated_record = {};  ///< for clean_up_record()
+};
 
-/// Notifies the waiters that hold the lock now that our entry has left `record`, and updates the
-/// key's statistics.
-void announce_removal(Server& server, const Key& key, const Record& record,
-                      const Snapshot& snapshot);
+/// If the entry is still present, updates the caller's `record` and `cas`. Otherwise notifies the
+/// waiters that now hold the lock.
+RemovalResult evaluate_removal(Server& server, const Key& key, const std::string& acquisition_id,
+                               const Snapshot& snapshot, Record& record, Cas& cas);
 
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.

@@ -96,27 +96,13 @@ class EntryRemover {
     server_.notifier().wake_successors(record_, acquisition_id_);
     const Snapshot snapshot =
         append_to_record(server_, key_, release_log_ops(key_, record_, acquisition_id_));
-    auto current_record = parse_record(snapshot.lock, acquisition_id_);
+    const auto [state, vacated] =
+        evaluate_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
+    if (state == RemovalResult::State::still_present) return std::nullopt;
 
-    // If there is no item, other clients may have acquired the lock after our append and deleted
-    // the item when they released it. If the item belongs to another application, the lock was
-    // already lost.
-    if (!current_record) {
-      if (!snapshot.lock) may_have_removed_entry_ = true;
-      return outcome_for_missing_entry(snapshot);
-    }
-
-    cas_ = snapshot.lock->cas;
-    if (current_record->includes(acquisition_id_)) {
-      record_ = *std::move(current_record);
-      return std::nullopt;
-    }
-
-    announce_removal(server_, key_, *current_record, snapshot);
-    clean_up_record(server_, key_, *current_record, cas_);
-
-    if (current_record->was_present_at_release == true) return Release::released;
-    if (!was_gone_before_append(*current_record, snapshot)) may_have_removed_entry_ = true;
+    if (vacated) clean_up_record(server_, key_, *vacated, snapshot.lock->cas);
+    if (state == RemovalResult::State::removed) return Release::released;
+    if (state == RemovalResult::State::unknown) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
   }
 
@@ -168,17 +154,31 @@ std::string release_log_ops(const Key& key, const Record& record,
   return log_ops;
 }
 
-bool was_gone_before_append(const Record& record, const Snapshot& snapshot) {
-  return record.was_present_at_release == false && !snapshot.is_write_in_doubt;
-}
+RemovalResult evaluate_removal(Server& server, const Key& key, const std::string& acquisition_id,
+                               const Snapshot& snapshot, Record& record, Cas& cas) {
+  using enum RemovalResult::State;
+  // If there is no item, other clients may have acquired the lock after our append and deleted the
+  // item when they released it. If the item belongs to another application, the lock was already
+  // lost.
+  auto current = parse_record(snapshot.lock, acquisition_id);
+  if (!current) return {snapshot.lock ? was_already_gone : unknown};
+  if (current->includes(acquisition_id)) {
+    record = *std::move(current);
+    cas = snapshot.lock->cas;
+    return {still_present};
+  }
 
-void announce_removal(Server& server, const Key& key, const Record& record,
-                      const Snapshot& snapshot) {
-  server.notifier().notify_holders(record, snapshot);
+  server.notifier().notify_holders(*current, snapshot);
   KeyStats& stats = KeyStats::of(key);
-  stats.note_record_size(record);
-  if (record.waiters() + 1 >= max_queued_waiters)
+  stats.note_record_size(*current);
+  if (current->waiters() + 1 >= max_queued_waiters)
     stats.note_left_full_queue(std::hash<std::string>{}(key.item()));
+
+  // The log proves nothing if the removal is missing from it (after a compaction or a flush), or
+  // was resent, because its first copy may have removed the entry.
+  if (current->was_present_at_release == true) return {removed, std::move(current)};
+  const bool is_proven = current->was_present_at_release == false && !snapshot.is_write_in_doubt;
+  return {is_proven ? was_already_gone : unknown, std::move(current)};
 }
 
 void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas) {

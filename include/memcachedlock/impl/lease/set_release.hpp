@@ -1,4 +1,4 @@
-// Decides in which order, and in which requests, the keys of a set at one server are released.
+// Carries out the plan (release_plan.hpp) for releasing the keys of a set at one server.
 #pragma once
 
 #include <span>

@@ -1,0 +1,69 @@
+// Decides in which order, and in which requests, the keys of a set at one server are released.
+#pragma once
+
+#include <algorithm>
+#include <span>
+
+#include "single_lease.hpp"
+
+namespace memcachedlock::detail {
+
+/// What the holder knows about a key. The first two can be unlocked without a response, and the
+/// last two are *contended*.
+enum class KeyUse { idle, recently_contended, needs_response, has_other_client, has_local_waiter };
+
+/// The stages run in this order, and all except `batch` release their keys one by one.
+enum class ReleaseStage { without_response, contended, batch, remainder };
+
+struct PlannedRelease {
+  KeyUse use;
+  bool reads_first = false;  ///< see BatchedRelease::reads_first
+  ReleaseStage stage = ReleaseStage::batch;
+  ReleaseCall* call = nullptr;  ///< identifies the key to the caller
+
+  [[nodiscard]] bool is_contended() const { return use >= KeyUse::has_other_client; }
+};
+
+struct ReleaseConditions {
+  bool allows_large_batches = true;
+  bool has_failed_node = false;  ///< One key on a failed node behind a proxy fails a whole batch.
+  bool is_busy = false;  ///< While all connections are in use, every removal awaits its response.
+};
+
+/// A batch waits for its response and delays handoffs, so a small set uses one only if several
+/// keys are in demand. Recent contention counts, because a new waiter's datagram may still be in
+/// flight, but it does not outweigh a handoff.
+inline bool prefers_batch(std::span<const PlannedRelease> keys, ReleaseConditions server) {
+  if (server.has_failed_node) return false;
+  if (server.allows_large_batches && keys.size() > Server::max_locks_per_request) return true;
+  const auto count = [&](KeyUse use) {
+    return std::ranges::count(keys, use, &PlannedRelease::use);
+  };
+  const auto handoffs = count(KeyUse::has_local_waiter);
+  return count(KeyUse::has_other_client) +
+             (handoffs > 0 ? handoffs : count(KeyUse::recently_contended)) >
+         1;
+}
+
+/// Moves the keys that are better released individually out of the batch.
+inline void plan_release(std::span<PlannedRelease> keys, ReleaseConditions server) {
+  using enum ReleaseStage;
+  if (prefers_batch(keys, server)) {
+    // A handoff is faster than reading and releasing the key for a local thread to acquire it
+    // again.
+    for (PlannedRelease& key : keys)
+      if (key.use == KeyUse::has_local_waiter && key.reads_first) key.stage = remainder;
+    return;
+  }
+
+  for (PlannedRelease& key : keys) {
+    if (key.use < KeyUse::needs_response && !server.is_busy) key.stage = without_response;
+    if (key.is_contended()) key.stage = contended;
+  }
+  // Two deletions take no more round trips than a batch that reads first.
+  if (std::ranges::count(keys, batch, &PlannedRelease::stage) > 2) return;
+  for (PlannedRelease& key : keys)
+    if (key.stage == batch) key.stage = remainder;
+}
+
+}  // namespace memcachedlock::detail
