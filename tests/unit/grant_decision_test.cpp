@@ -13,7 +13,7 @@ namespace detail = memcachedlock::detail;
 using detail::GrantInputs;
 
 constexpr detail::Clock::time_point polled_at{1h};
-constexpr GrantInputs usual{.relies_on_lease = false,
+constexpr GrantInputs usual{.exposes_lease = false,
                             .has_same_metadata = true,
                             .requested_lease = 30s,
                             .recorded_lease = 30s,
@@ -33,9 +33,9 @@ TEST(GrantDecision, FollowsTheTable) {
   // clang-format off
   const std::vector<Case> cases{
       {"usual", [](auto&) {}, 2s},
-      {"visible", [](auto& in) { in.relies_on_lease = true; }, confirms_first},
+      {"visible", [](auto& in) { in.exposes_lease = true; }, confirms_first},
       {"best-effort", [](auto& in) { in.is_best_effort = true; in.has_same_metadata = false; }, 2s},
-      {"best-effort, visible", [](auto& in) { in.is_best_effort = in.relies_on_lease = true; }, confirms_first},
+      {"best-effort, visible", [](auto& in) { in.is_best_effort = in.exposes_lease = true; }, confirms_first},
       {"named owner", [](auto& in) { in.has_named_owner = true; }, confirms_first},
       {"server list change", [](auto& in) { in.is_server_list_changing = true; }, confirms_first},
       {"other metadata", [](auto& in) { in.has_same_metadata = false; }, confirms_first},

@@ -105,7 +105,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   // lock order, because the owner may have locked other keys since. A nested acquire takes that
   // risk only if it needs mutual exclusion, which a plain with_zlock() does not (PROTOCOL.md,
   // "Rules of growing leases").
-  if (is_lost && spec().relies_on_lease && may_replace_lost_lease(*lease, wait_)) {
+  if (is_lost && spec().exposes_lease && may_replace_lost_lease(*lease, wait_)) {
     give_up_if_unexposed(*lease);
     return Reentry::none;
   }

@@ -1,7 +1,5 @@
-// Extends a provisional lease to its full duration before application code relies on it. A lease is
-// provisional if it started shorter than its full duration (so that a crashed holder blocks others
-// only briefly) and no application code has seen it yet. See PROTOCOL.md, "Rules of growing
-// leases".
+// Extends a provisional lease (spec/renewal_policy.hpp) to its full duration before it is exposed.
+// See PROTOCOL.md, "Rules of growing leases".
 #pragma once
 
 #include <memory>

@@ -38,7 +38,7 @@ bool prepare_lease_for_reentry(const LockSpec& nested_spec,
                                const std::shared_ptr<KeyLease>& lease) {
   RenewalPolicy& policy = lease->renewal_policy();
   if (!policy.is_too_short_for(nested_spec, lease->remaining())) {
-    if (nested_spec.relies_on_lease && policy.is_unexposed()) policy.expose();
+    if (nested_spec.exposes_lease && policy.is_unexposed()) policy.expose();
     return true;
   }
 

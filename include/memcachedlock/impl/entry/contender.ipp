@@ -172,7 +172,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
 /// appending our entry first.
 Response Contender::send_first_request() {
   // A poll that finds our grant can complete the acquire only if it also reads the server metadata.
-  if (entry_.is_in_record() && !spec().relies_on_lease) return entry_.writer().read_with_metadata();
+  if (entry_.is_in_record() && !spec().exposes_lease) return entry_.writer().read_with_metadata();
   // A holder in this process wakes us after its release, so the key is probably free. Joining the
   // queue instead would rule out a handoff if it is not.
   if (!entry_.is_in_record() && last_read_result_ == LastReadResult::held_by_local_thread)
@@ -538,7 +538,7 @@ std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
                                                    bool has_same_metadata) const {
   const auto& metadata = entry_.queue_wait().metadata();
   const auto lease = decide_short_lease(
-      {.relies_on_lease = spec().relies_on_lease,
+      {.exposes_lease = spec().exposes_lease,
        .is_best_effort = spec().cluster->options().best_effort,
        .has_named_owner = lock_request().owner.is_named(),
        .is_server_list_changing =

@@ -26,7 +26,7 @@ struct LastPoll {
 };
 
 struct GrantInputs {
-  bool relies_on_lease = true;  ///< see LockSpec::relies_on_lease
+  bool exposes_lease = true;  ///< see LockSpec::exposes_lease
   bool is_best_effort = false;
   bool has_named_owner = false;
   bool is_server_list_changing = false;
@@ -45,7 +45,7 @@ struct GrantInputs {
     const GrantInputs& inputs) {
   // If the process or the server stalled before the background thread had confirmed the grant, the
   // holder would lose its lease within 2 s.
-  if (inputs.relies_on_lease) return std::nullopt;
+  if (inputs.exposes_lease) return std::nullopt;
 
   // The fencing token would depend on another server, or on the owner's other members.
   if (inputs.is_server_list_changing || inputs.has_named_owner) return std::nullopt;

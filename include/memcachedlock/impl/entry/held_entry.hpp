@@ -19,7 +19,6 @@
 #include "home_servers.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
-#include "memcachedlock/zlock_options.hpp"
 #include "removal.hpp"
 
 namespace memcachedlock::detail {
@@ -89,14 +88,15 @@ struct HeldEntry {
   [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);
   /// Whether another client has sent us a datagram to say that it is waiting for the lock.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
-  /// Whether a release must read the record before it appends its removal, if code relies on the
-  /// lease. Afterward, a missing record does not show whether the lock had been broken or evicted.
+  /// Whether a release must read the record before it appends its removal, if the lease is
+  /// exposed. Afterward, a missing record does not show whether the lock had been broken or
+  /// evicted.
   [[nodiscard]] bool needs_check_before_append(Clock::time_point now) const {
     return lock->cluster->options().best_effort || now - since > max_unchecked_hold;
   }
-  /// Removes the entry, which passes the lock to the next in the queue. If no code has seen the
-  /// lease, an evicted entry may be reported as released. Throws Unavailable, ServerError.
-  Release release(LeaseIs visibility = LeaseIs::visible) MCL_REQUIRES(mutex);
+  /// Removes the entry, which passes the lock to the next in the queue. Unless the lease is
+  /// exposed, an evicted entry may be reported as released. Throws Unavailable, ServerError.
+  Release release(bool is_exposed = true) MCL_REQUIRES(mutex);
   /// Whether the lock may be released without waiting for the response, which requires that we know
   /// of no other holder or waiter.
   [[nodiscard]] bool can_release_without_waiting() MCL_REQUIRES(mutex);
@@ -157,7 +157,7 @@ struct HeldEntry {
   bool was_notified_of_waiter MCL_GUARDED_BY(mutex) = false;
 
  private:
-  [[nodiscard]] RemoveBy removal_method(LeaseIs visibility) MCL_REQUIRES(mutex);
+  [[nodiscard]] RemoveBy removal_method(bool is_exposed) MCL_REQUIRES(mutex);
   /// Whether the lock was acquired less than 5 ms ago.
   [[nodiscard]] bool was_just_acquired() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);

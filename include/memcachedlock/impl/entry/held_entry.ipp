@@ -113,12 +113,12 @@ HeldEntry::HeldEntry(Granted&& granted)
   lock->stats.note_holder_server_list(lock->server_list_hash);
 }
 
-Release HeldEntry::release(LeaseIs visibility) {
+Release HeldEntry::release(bool is_exposed) {
   // The write that reclaims the entry after a restart may still be in flight and arrive after this
   // release, so also remove the entry in the background.
   if (is_reclaiming.load()) schedule_removal(lock, acquisition_id, WasStored::maybe, until.load());
 
-  const RemoveBy method = removal_method(visibility);
+  const RemoveBy method = removal_method(is_exposed);
 
   // remove_entry() needs exclusive use of a connection. While all connections are in use, avoid
   // waiting for one by deleting the item in a request that is batched with those of other threads.
@@ -140,12 +140,12 @@ Release HeldEntry::release(LeaseIs visibility) {
 /// If a waiter has joined the record, deleting the item would fail and waste a round trip, so the
 /// removal is appended. The exception is an expired lease: the item may belong to another
 /// application by now, and an append would corrupt it, so the deletion is tried first.
-RemoveBy HeldEntry::removal_method(LeaseIs visibility) {
+RemoveBy HeldEntry::removal_method(bool is_exposed) {
   if (!has_waiter() && is_only_entry()) return RemoveBy::deletion_first;
   const auto now = Clock::now();
   if (now >= until.load()) return RemoveBy::deletion_first;
-  const bool must_detect_loss = visibility == LeaseIs::visible && needs_check_before_append(now);
-  return must_detect_loss ? RemoveBy::read_and_append : RemoveBy::append;
+  return is_exposed && needs_check_before_append(now) ? RemoveBy::read_and_append
+                                                      : RemoveBy::append;
 }
 
 bool HeldEntry::try_release_without_waiting() {

@@ -370,11 +370,10 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
 /// A background thread is dedicated to one server and must not block on another. In such a thread,
 /// this releases only first() directly, and schedules the removal of the other entries.
 Release JointEntries::release(bool was_lease_valid) {
-  const auto visibility =
-      lease_.renewal_policy().is_unexposed() ? LeaseIs::out_of_sight : LeaseIs::visible;
+  const bool is_exposed = !lease_.renewal_policy().is_unexposed();
   const auto release_entry = [&](HeldEntry& held_entry) {
     const MutexLock lock(held_entry.mutex);
-    return was_lease_valid ? release_after_reclaim(held_entry, visibility) : held_entry.release();
+    return was_lease_valid ? release_after_reclaim(held_entry, is_exposed) : held_entry.release();
   };
 
   Release other_entries_outcome = Release::released;

@@ -1,8 +1,7 @@
 // The lease of one key, held either at a single server or at a majority of three.
 //
-// The lease at each server is a *replica*, and its index (0 to 2) is its *rank*. A lease is
-// *unexposed* while no application code has seen it or its fencing token. A *provisional* lease is
-// an unexposed one that starts shorter than its `timeout` (see RenewalPolicy). The *watchdog* is a
+// The lease at each server is a *replica*, and its index (0 to 2) is its *rank*.
+// spec/renewal_policy.hpp defines *unexposed* and *provisional* leases. The *watchdog* is a
 // background task that reports a loss.
 #pragma once
 

@@ -72,7 +72,7 @@ class LockReclaim {
 /// Like HeldEntry::release(), for a lease that is still valid. If the server has lost the lock in a
 /// restart or flush, reclaims the lock before releasing it, because only a successful reclaim
 /// proves that no other client has held it in the meantime.
-Release release_after_reclaim(HeldEntry& held_entry, LeaseIs visibility)
+Release release_after_reclaim(HeldEntry& held_entry, bool is_exposed)
     MCL_REQUIRES(held_entry.mutex);
 
 }  // namespace memcachedlock::detail

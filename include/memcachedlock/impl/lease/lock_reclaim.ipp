@@ -263,9 +263,9 @@ void LockReclaim::complete_reclaim() {
   }
 }
 
-Release release_after_reclaim(HeldEntry& held_entry, LeaseIs visibility) {
+Release release_after_reclaim(HeldEntry& held_entry, bool is_exposed) {
   if (!held_entry.is_reclaiming.load()) {
-    const Release outcome = held_entry.release(visibility);
+    const Release outcome = held_entry.release(is_exposed);
     if (outcome != Release::lost || !held_entry.may_reclaim.load()) return outcome;
   }
 

@@ -35,7 +35,7 @@ bool needs_extension_after_wait(const KeyHold& key) {
   // The extension also reveals a key that was broken or evicted, which is an ordinary event in
   // best-effort mode.
   const LockSpec& spec = key.lease->spec();
-  if (spec.cluster->options().best_effort && spec.relies_on_lease) return true;
+  if (spec.cluster->options().best_effort && spec.exposes_lease) return true;
 
   // remaining() does not show the age of a provisional lease, or of one that has been renewed.
   const RenewalPolicy& policy = key.lease->renewal_policy();

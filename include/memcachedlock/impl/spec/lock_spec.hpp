@@ -56,7 +56,7 @@ struct LockSpec {
         first_lease{
             std::min(requested_first_lease.length, options.timeout),
             requested_first_lease.is_provisional && requested_first_lease.length < options.timeout},
-        relies_on_lease(!requested_first_lease.is_provisional),
+        exposes_lease(!requested_first_lease.is_provisional),
         is_replica(role == Role::replica),
         server_list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
@@ -113,7 +113,7 @@ struct LockSpec {
   /// request, by letting it take over the same entry in memcached. Both threads then have the
   /// same fencing token, which only an observer can see, and which `max_pending` permits.
   [[nodiscard]] bool may_reuse_entry() const {
-    if (relies_on_lease) return false;
+    if (exposes_lease) return false;
     const bool are_tokens_observed = cluster->options().observer && !cluster->options().best_effort;
     return (!are_tokens_observed || options.max_pending > 0) && !has_shared_owner();
   }
@@ -149,10 +149,8 @@ struct LockSpec {
   const LockOptions options;  ///< Normalized by effective_options().
   const LockType type;
   const FirstLease first_lease;  ///< Never longer than `options.timeout`.
-  /// Whether correctness depends on the lease. False for with_zlock() with default options, where a
-  /// lost lease causes at worst a write conflict that the database detects.
-  const bool relies_on_lease;
-  const bool is_replica;  ///< Whether this is one replica of a majority lock.
+  const bool exposes_lease;      ///< Whether code may rely on the lease (spec/renewal_policy.hpp).
+  const bool is_replica;         ///< Whether this is one replica of a majority lock.
   /// The hash of the server list as it was passed to the client. Clients that spell the same list
   /// differently therefore do not share an in-process queue of waiting threads.
   const std::size_t server_list_hash;

@@ -1,10 +1,20 @@
 // Decides how long each renewal of a lease lasts, and when renewals stop (PROTOCOL.md, "Rules of
 // growing leases").
 //
-// A *growing* lease starts shorter than LockOptions::timeout, and each renewal lengthens it. A
-// lease is *unexposed* while no application code has seen it or its fencing token. A *provisional*
-// lease is an unexposed one that started short. No code relies on it, so it may expire without
-// being lost.
+// A *growing* lease starts shorter than LockOptions::timeout, and each renewal lengthens it.
+//
+// A lease is *exposed* if application code may rely on it, for example because that code can see
+// the lease or its fencing token. Only a plain with_zlock() call has an unexposed lease, whose loss
+// causes at worst a conflict that the store detects. The library asks three different questions:
+//
+// - LockSpec::exposes_lease: does this lock expose the lease that it acquires or reenters?
+// - RenewalPolicy::is_unexposed(): has no lock exposed this lease so far? A nested lock can expose
+//   the lease of an enclosing call that does not.
+// - RenewalPolicy::is_provisional(): is the lease unexposed, and did it also start shorter than its
+//   `timeout`? It may then expire without being lost, and must be extended before it is exposed.
+//
+// The installed headers keep two other names, because they are part of the ABI. They pass `LeaseIs`
+// to first_lease_of(), which requests an unexposed lease by setting FirstLease::is_provisional.
 #pragma once
 
 #include <algorithm>
@@ -45,10 +55,7 @@ class RenewalPolicy {
 
   /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
-  /// Returns whether no application code has seen the lease or its fencing token.
   [[nodiscard]] bool is_unexposed() const noexcept { return (flags_.load() & unexposed) != 0; }
-  /// Returns whether the lease started out shorter than length() and no application code has seen
-  /// it or its fencing token yet.
   [[nodiscard]] bool is_provisional() const noexcept { return (flags_.load() & provisional) != 0; }
   [[nodiscard]] bool is_provisional_and_growing() const noexcept {
     return flags_.load() == all_flags;

@@ -26,9 +26,9 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
   // its database to detect conflicting writes, so an early expiry is harmless.
   const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
                                 options.restart_guard == RestartGuard::off;
-  const bool relies_on_lease =
+  const bool exposes_lease =
       visibility == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
-  if (!may_run_unlocked || relies_on_lease) return {};
+  if (!may_run_unlocked || exposes_lease) return {};
 
   // The first renewal is due after a third of this time, so a typical write finishes without one.
   constexpr milliseconds default_first_lease{400};
@@ -53,7 +53,7 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
 // The growing, unexposed and provisional flags
 
 unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
-  if (!spec.has_growing_lease()) return spec.relies_on_lease ? 0 : unexposed;
+  if (!spec.has_growing_lease()) return spec.exposes_lease ? 0 : unexposed;
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
@@ -66,7 +66,7 @@ bool RenewalPolicy::is_entry_reusable() const {
 }
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
-  if (!inner.relies_on_lease) return false;
+  if (!inner.exposes_lease) return false;
   // A reused entry may have been broken or evicted before this call began.
   if (is_provisional() || (is_unexposed() && is_entry_reused_)) return true;
   // With `max_pending`, a nested lock gets a full lease whether or not the entry was reused.
