@@ -68,9 +68,8 @@ class SingleAcquire final : public KeyAcquire {
     std::exception_ptr error;  ///< Is thrown if the wait times out.
     bool is_independent;       ///< The acquire has kept its queue entry, or may not share one.
   };
-  using State = std::variant<Direct, InLocalQueue, Independent, Outage>;
 
-  /// What the next attempt is, in any State. This matters only to an asynchronous acquire.
+  /// What the next attempt is, in any state. This matters only to an asynchronous acquire.
   enum class NextAttempt {
     first,      ///< It is made even if the deadline has just passed.
     repeated,   ///< It is not made after the deadline.
@@ -90,6 +89,7 @@ class SingleAcquire final : public KeyAcquire {
   /// REQUIRES: is<InLocalQueue>().
   [[nodiscard]] InLocalQueue& waiter() noexcept { return *std::get_if<InLocalQueue>(&state_); }
   [[nodiscard]] bool is_redirected() const { return next_attempt_ == NextAttempt::redirected; }
+  [[nodiscard]] bool sleeps_alone() const { return !is<InLocalQueue>() && !is_redirected(); }
 
   /// Returns when the next step is due, or nullopt if the acquire has finished.
   std::optional<Clock::time_point> run_step(bool cancelled);
@@ -136,7 +136,7 @@ class SingleAcquire final : public KeyAcquire {
   // Sends the lock requests to the key's server, or to both its old and new server while the server
   // list is being changed.
   JointAcquire joint_acquire_;
-  State state_;
+  std::variant<Direct, InLocalQueue, Independent, Outage> state_;
   NextAttempt next_attempt_ = NextAttempt::first;
   Backoff backoff_;
   // How many waiting threads may follow this one, once it has got the lock.

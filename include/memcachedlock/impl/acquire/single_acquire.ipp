@@ -146,8 +146,7 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
   // Outside the local queue, the acquire has to track its own poll time, so go back to sleep if
   // this step came early.
-  const bool is_before_poll_time =
-      !is<InLocalQueue>() && !is_redirected() && !is_notified && Clock::now() < poll_at_;
+  const bool is_before_poll_time = sleeps_alone() && !is_notified && Clock::now() < poll_at_;
   if (is_before_poll_time && !wait().has_deadline_passed()) return wait().next_check(poll_at_);
 
   const NextAction action = prepare_attempt() ? attempt(nullptr) : NextAction::wait;
@@ -160,18 +159,15 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
   // In the local queue, the next step is due immediately, because that step asks the queue how long
   // to sleep.
-  next_step_due_ =
-      is<InLocalQueue>() || is_redirected() ? Clock::now() : wait().next_check(poll_at_);
+  next_step_due_ = sleeps_alone() ? wait().next_check(poll_at_) : Clock::now();
   return next_step_due_;
 }
 
 bool SingleAcquire::prepare_attempt() {
-  if (is_redirected()) {
-    next_attempt_ = NextAttempt::repeated;
-    return true;
-  }
-  if (is_too_late_for_async_attempt()) return false;
-  return !is<InLocalQueue>() || prepare_poll();
+  if (!is_redirected())
+    return !is_too_late_for_async_attempt() && (!is<InLocalQueue>() || prepare_poll());
+  next_attempt_ = NextAttempt::repeated;
+  return true;
 }
 
 bool SingleAcquire::prepare_poll() {
@@ -295,8 +291,8 @@ bool SingleAcquire::join_local_queue_if_contended() {
 /// share one place there, which belongs to the thread at the front. A thread that can use the local
 /// queue must therefore reach its front before it may queue in memcached.
 Contender::QueueJoinPolicy SingleAcquire::queue_join_policy() const {
-  const bool may_own_queue_entry =
-      is<InLocalQueue>() ? std::get<InLocalQueue>(state_).is_at_front() : !uses_local_queue();
+  const auto* const place = std::get_if<InLocalQueue>(&state_);
+  const bool may_own_queue_entry = place != nullptr ? place->is_at_front() : !uses_local_queue();
   const bool may_queue_in_memcached = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue_in_memcached ? wait().deadline.value_or(Clock::time_point::max())
                                           : Contender::do_not_queue,
@@ -472,15 +468,13 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue(bool keeps_queue_entr
   if (!is<InLocalQueue>()) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  auto entries_to_remove =
+  auto [queue_entry, unused_lock] =
       waiter().dequeue(keeps_queue_entry ? std::nullopt : joint_acquire_.detach_queue_entry(),
                        result().is_locked() ? Outcome::acquired : Outcome::gave_up, free_slots_);
   state_.emplace<Direct>();
 
-  if (entries_to_remove.unused_handed_off_lock)
-    schedule_removal(entries_to_remove.unused_handed_off_lock->lock,
-                     entries_to_remove.unused_handed_off_lock->acquisition_id, WasStored::yes);
-  return std::move(entries_to_remove.queue_entry);
+  if (unused_lock) schedule_removal(unused_lock->lock, unused_lock->acquisition_id, WasStored::yes);
+  return std::move(queue_entry);
 }
 
 // Prefetching: a multi-key lock sends the first requests for all of its keys in one round trip

@@ -158,8 +158,6 @@ struct HeldEntry {
 
  private:
   [[nodiscard]] RemoveBy removal_method(bool is_exposed) MCL_REQUIRES(mutex);
-  /// Whether the lock was acquired less than 5 ms ago.
-  [[nodiscard]] bool was_just_acquired() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
 

@@ -14,6 +14,7 @@
 // connections are in use, it sends only the deletion and waits for the response.
 #include "held_entry.hpp"
 
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -26,16 +27,6 @@
 namespace memcachedlock::detail {
 
 namespace {
-
-/// Updates the entry's cached record and CAS id from `snapshot`. Returns false, and changes
-/// nothing, if the entry is no longer in the record.
-bool update_cached_record(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
-  auto record = parse_record(snapshot.lock);
-  if (!record || !record->includes(entry.acquisition_id)) return false;
-  entry.record = *std::move(record);
-  entry.cas = snapshot.lock->cas;
-  return true;
-}
 
 bool may_delete_record(const HeldEntry& entry) MCL_REQUIRES(entry.mutex) {
   return entry.is_only_entry() && !entry.was_notified_of_waiter;
@@ -56,11 +47,7 @@ Server::Write begin_batched_request(const BatchedRelease& release) {
 }
 
 /// A record that a holder has left, and that may need to be deleted or compacted.
-struct VacatedRecord {
-  const Key* key;
-  Record record;
-  Cas cas;
-};
+using VacatedRecord = std::tuple<const Key*, Record, Cas>;
 
 /// Returns whether the entry is still in its record, and so needs another request.
 bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
@@ -78,7 +65,7 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
   const bool may_be_next_record = vacated && may_delete_record(entry);
   const bool was_lost = state == RemovalResult::State::was_already_gone && !may_be_next_record;
   if (vacated)
-    vacated_records.push_back({&entry.lock->key, *std::move(vacated), snapshot.lock->cas});
+    vacated_records.emplace_back(&entry.lock->key, *std::move(vacated), snapshot.lock->cas);
   release.outcome = was_lost || !was_removal_sent ? Release::lost : Release::released;
   return false;
 }
@@ -158,7 +145,11 @@ bool HeldEntry::try_release_without_waiting() {
   if (server.is_busy()) {
     const Snapshot snapshot =
         server.write_and_read({.key = &lock->key, .command = Server::Command::remove, .cas = cas});
-    return !update_cached_record(*this, snapshot);
+    auto current = parse_record(snapshot.lock);
+    if (!current || !current->includes(acquisition_id)) return true;
+    record = *std::move(current);
+    cas = snapshot.lock->cas;
+    return false;
   }
 
   // The removal may be lost in transit, which would leave the key locked until the lease expires.
@@ -187,10 +178,6 @@ bool HeldEntry::is_only_entry() const {
   return record.entries.size() == 1 && record.includes(acquisition_id);
 }
 
-bool HeldEntry::was_just_acquired() const {
-  return Clock::now() - since < std::chrono::milliseconds(5);
-}
-
 bool HeldEntry::has_waiter() {
   was_notified_of_waiter = was_notified_of_waiter ||
                            lock.server().notifier().socket().take_waiter_notice(acquisition_id);
@@ -202,7 +189,7 @@ bool HeldEntry::has_waiter() {
 /// datagrams, and the lock must be exclusive, because a client that joins as another holder sends
 /// none.
 bool HeldEntry::can_detect_waiters() const {
-  if (was_just_acquired()) return true;
+  if (Clock::now() - since < std::chrono::milliseconds(5)) return true;
   if (lock->capacity != exclusive) return false;
   const Entry* const our_entry = record.find(acquisition_id);
   return our_entry != nullptr && our_entry->notify_address != "-" &&
