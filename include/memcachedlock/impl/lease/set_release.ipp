@@ -68,11 +68,9 @@ void release_set(std::span<ReleaseCall> calls, Await await) noexcept try {
       keys.emplace_back(describe_key(call, await)).call = &call;
   }
   Server& server = calls.front().replica->routed_lock().server();
-  ReleaseConditions conditions{server.allows_large_batches()};
-  conditions.has_failed_node =
-      prefers_batch(keys, conditions) && server.node_failures().is_any_recent();
-  conditions.is_busy = !prefers_batch(keys, conditions) && server.is_busy();
-  plan_release(keys, conditions);
+  plan_release(keys, {.allows_large_batches = server.allows_large_batches(),
+                      .has_failed_node = server.node_failures().is_any_recent(),
+                      .is_busy = server.is_busy()});
 
   for (const ReleaseStage stage : {ReleaseStage::without_response, ReleaseStage::contended}) {
     for (const PlannedRelease& key : keys)
