@@ -18,9 +18,9 @@ if [ "${1:-}" = --brief ]; then
 else
   build=build/benchmarks
   # shellcheck disable=SC2086  # words
-  need $build_packages memcached libgtest-dev libbenchmark-dev redis-server libhiredis-dev postgresql \
+  need $build_packages memcached libgtest-dev redis-server libhiredis-dev postgresql \
     libpqxx-dev libsqlite3-dev libcli11-dev nlohmann-json3-dev gnuplot-nox jq \
-    stunnel4 nutcracker iproute2 $boost_package
+    nutcracker iproute2 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds || ${1:-} == --quorum ]]; then
@@ -28,8 +28,8 @@ else
     cmake --build $build --target "$name"
     exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
-  cmake --build $build --target uncontended_benchmark scale_benchmark \
-    quorum_benchmark outage_benchmark threads_benchmark service_benchmark \
+  cmake --build $build --target uncontended_benchmark \
+    quorum_benchmark threads_benchmark service_benchmark \
     hot_key_benchmark lock_kinds_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
@@ -44,7 +44,7 @@ finish() {
 }
 trap finish EXIT
 chmod 755 "$work"
-export TMPDIR=$work  # for the file of the flock side, and what a failed benchmark leaves
+export TMPDIR=$work  # for what a failed benchmark leaves
 eventually() {
   local tries
   for tries in $(seq 100); do
@@ -62,7 +62,7 @@ REDIS_PORT=$(free_port)
 redis-server --bind 127.0.0.1 --port "$REDIS_PORT" --unixsocket "$work/redis" --save '' --appendonly no \
   >"$work/redis.log" &
 pids+=($!)
-export REDIS_PORT REDIS_SOCKET=$work/redis
+export REDIS_PORT
 
 # PostgreSQL refuses to run as root.
 bin=$(pg_config --bindir 2>/dev/null || echo /usr/lib/postgresql/15/bin)
@@ -89,12 +89,10 @@ if $brief; then
     names[$!]=${1##*/}
   }
   start $programs/quorum_benchmark 1 100
-  start $programs/outage_benchmark
   start $programs/faults_benchmark
   start $programs/handler_benchmark
   start $programs/threads_benchmark 1 20
   start $programs/service_benchmark 1 20
-  start $programs/scale_benchmark "$work/scale.json"
   start $programs/hot_key_benchmark 1 20
   start $programs/lock_kinds_benchmark 1 20
   start $programs/burst_benchmark "$work/burst.json"
@@ -117,14 +115,12 @@ if $brief; then
   exit $status
 fi
 
-$programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
+$programs/uncontended_benchmark
 $programs/threads_benchmark
 $programs/service_benchmark
 $programs/quorum_benchmark || [ $? = $skipped ]
-$programs/outage_benchmark
 $programs/faults_benchmark
 $programs/handler_benchmark
-$programs/scale_benchmark $build/scale.json
 $programs/hot_key_benchmark "$@" || [ $? = $skipped ]
 $programs/lock_kinds_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json

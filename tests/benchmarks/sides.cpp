@@ -1,9 +1,6 @@
 #include "sides.hpp"
 
-#include <fcntl.h>
 #include <libmemcached-1.0/memcached.h>
-#include <sys/file.h>
-#include <unistd.h>
 
 #include <chrono>
 #include <cstdio>
@@ -67,26 +64,6 @@ class MemcachedPoller final : public Side {
   std::string token_;
 };
 
-/// flock() on a local file.
-class FileLock final : public Side {
- public:
-  FileLock() : fd_(open(path().c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600)) {
-    if (fd_ < 0) throw std::runtime_error("cannot open " + path());
-  }
-  ~FileLock() override { close(fd_); }
-  void lock() override {
-    if (flock(fd_, LOCK_EX) != 0) throw std::runtime_error("flock");
-  }
-  void unlock() override { flock(fd_, LOCK_UN); }
-
- private:
-  static std::string path() {
-    const char* directory = std::getenv("TMPDIR");
-    return std::string(directory != nullptr ? directory : "/tmp") + "/memcachedlock-benchmark.lock";
-  }
-  int fd_;
-};
-
 #ifdef WITH_HIREDIS
 /// Frees what hiredis has allocated.
 struct FreeRedis {
@@ -96,12 +73,10 @@ struct FreeRedis {
 using Redis = std::unique_ptr<redisContext, FreeRedis>;
 using Reply = std::unique_ptr<redisReply, FreeRedis>;
 
-/// `socket` is a path, or HOST:PORT.
+/// `socket` is HOST:PORT.
 Redis connect_to_redis(const std::string& socket) {
   const auto colon = socket.rfind(':');
-  Redis made(colon == std::string::npos ? redisConnectUnix(socket.c_str())
-                                        : redisConnect(socket.substr(0, colon).c_str(),
-                                                       std::stoi(socket.substr(colon + 1))));
+  Redis made(redisConnect(socket.substr(0, colon).c_str(), std::stoi(socket.substr(colon + 1))));
   if (made == nullptr || made->err != 0) throw std::runtime_error("no Redis at " + socket);
   return made;
 }
@@ -114,29 +89,6 @@ Reply command(const Redis& redis, const char* format, Arguments... arguments) {
   }
   return reply;
 }
-
-/// Repeats `SET NX PX` until it succeeds, and releases with a script that checks the owner.
-class RedisPoller final : public Side {
- public:
-  explicit RedisPoller(const std::string& socket)
-      : redis_(connect_to_redis(socket)), token_(new_token()) {}
-  void lock() override {
-    while (command(redis_, "SET %s %s NX PX 30000", key, token_.c_str())->type == REDIS_REPLY_NIL) {
-      pause_about(1ms);
-    }
-  }
-  void unlock() override {
-    constexpr const char* script =
-        "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
-    if (command(redis_, "EVAL %s 1 %s %s", script, key, token_.c_str())->integer != 1) {
-      throw std::runtime_error("not ours");
-    }
-  }
-
- private:
-  Redis redis_;
-  std::string token_;
-};
 
 /// Passes one token per slot through a list, whose waiters Redis serves in FIFO order. It has no
 /// lease, and the first client of a server sets the number of slots.
@@ -178,10 +130,6 @@ class PostgresAdvisory final : public Side {
 }  // namespace
 
 #ifdef WITH_HIREDIS
-std::unique_ptr<Side> redis_side(const std::string& address) {
-  return std::make_unique<RedisPoller>(address);
-}
-
 std::unique_ptr<Side> redis_queue_side(const std::string& address, int slots) {
   return std::make_unique<RedisQueue>(address, slots);
 }
@@ -196,5 +144,3 @@ std::unique_ptr<Side> advisory_side(const std::string& connection_string) {
   return std::make_unique<PostgresAdvisory>(connection_string);
 }
 #endif
-
-std::unique_ptr<Side> flock_side() { return std::make_unique<FileLock>(); }

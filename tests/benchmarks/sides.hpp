@@ -15,9 +15,6 @@ class Side {
   virtual void unlock() = 0;
 };
 
-/// The `SET NX PX` lock at the Redis at HOST:PORT or a socket path. Defined only with hiredis.
-std::unique_ptr<Side> redis_side(const std::string& address);
-
 /// A FIFO semaphore that waits with `BLPOP` at the Redis at HOST:PORT. Defined only with hiredis.
 std::unique_ptr<Side> redis_queue_side(const std::string& address, int slots);
 
@@ -26,6 +23,3 @@ std::unique_ptr<Side> memcached_add_side(const std::string& address);
 
 /// `pg_advisory_lock` on a connection of its own. Defined only with libpqxx.
 std::unique_ptr<Side> advisory_side(const std::string& connection_string);
-
-/// flock() on a file in TMPDIR.
-std::unique_ptr<Side> flock_side();

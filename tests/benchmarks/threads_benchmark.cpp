@@ -2,11 +2,9 @@
 // keys, and one thread does so over TLS. The sides take turns. Each figure is the median over the
 // rounds of the rate, and of its ratio to the first side's rate in the same round.
 #include <fmt/format.h>
-#include <libmemcached-1.0/memcached.h>
 
 #include <atomic>
 #include <condition_variable>
-#include <fstream>
 #include <functional>
 #include <memcachedlock/memcachedlock.hpp>
 #include <mutex>
@@ -39,10 +37,6 @@ struct Contestant {
 };
 using Step = std::function<void()>;
 
-void expect(bool is_well) {
-  if (!is_well) throw std::runtime_error("a command has failed");
-}
-
 /// `make` returns what one thread does for each lock, given its key.
 Contestant in_threads(std::string name, int count, const std::function<Step(std::string)>& make) {
   std::vector<Step> steps;
@@ -61,19 +55,6 @@ Contestant in_threads(std::string name, int count, const std::function<Step(std:
             threads.clear();
             return done.load();
           }};
-}
-
-Contestant bare(int threads, int port) {
-  return in_threads("add + delete", threads, [port](const std::string& key) -> Step {
-    const std::shared_ptr<memcached_st> own(memcached_create(nullptr), &memcached_free);
-    memcached_server_add(own.get(), "127.0.0.1", static_cast<in_port_t>(port));
-    memcached_behavior_set(own.get(), MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
-    return [own, key] {
-      expect(memcached_add(own.get(), key.data(), key.size(), "token", 5, 30, 0) ==
-             MEMCACHED_SUCCESS);
-      expect(memcached_delete(own.get(), key.data(), key.size(), 0) == MEMCACHED_SUCCESS);
-    };
-  });
 }
 
 mcl::MemcachedClient client_at(int port, std::optional<mcl::TlsOptions> tls = {}) {
@@ -104,6 +85,10 @@ Contestant zlocked(int threads, const mcl::MemcachedClient& client) {
 }
 
 #ifdef WITH_HIREDIS
+void expect(bool is_well) {
+  if (!is_well) throw std::runtime_error("a command has failed");
+}
+
 /// `SET NX PX`, and a script that deletes the key if it has our token, over a pool of 8
 /// connections.
 Contestant redis(int threads, int port) {
@@ -181,7 +166,7 @@ void compare_threads(int threads, std::chrono::microseconds delay) {
   const int port = through_line(server.port());
   [[maybe_unused]] const char* const redis_port = std::getenv("REDIS_PORT");
   std::vector<Contestant> all{
-      bare(threads, port), unlocking("lock() + unlock()", threads, client_at(port)),
+
       wrapped("with_lock", threads, client_at(port)), zlocked(threads, client_at(port))};
 #ifdef WITH_HIREDIS
   if (redis_port != nullptr) all.push_back(redis(threads, through_line(std::stoi(redis_port))));
@@ -205,36 +190,14 @@ void compare_best_effort(int threads) {
   compare(fmt::format("{} threads, loopback, by mode", threads), all);
 }
 
-/// stunnel takes part if it is installed.
 void compare_tls() {
   const Certificates certificates;
   const LocalServer plain;
   const LocalServer server(certificates.arguments());
   const auto inside = client_at(server.port(), certificates.of_client());
   std::vector<Contestant> all{unlocking("lock() + unlock(), plain", 1, client_at(plain.port())),
-                              unlocking("lock() + unlock(), TLS", 1, inside),
-                              wrapped("with_lock, TLS", 1, inside)};
-  const int port = reserve_port();
-  std::ofstream(certificates.file("stunnel.conf")) << fmt::format(
-      "foreground = quiet\npid =\nsyslog = no\n[locks]\nclient = yes\naccept = "
-      "127.0.0.1:{}\nconnect = {}\n"
-      "cert = {}\nkey = {}\nCAfile = {}\nverifyChain = yes\nsessionResume = no\n",
-      port, server.address(), certificates.file("client.pem"), certificates.file("client.key"),
-      certificates.file("ca.pem"));
-  const pid_t tunnel = std::system("command -v stunnel >/dev/null") == 0 ? fork() : -1;
-  if (tunnel == 0) {
-    prctl(PR_SET_PDEATHSIG, SIGKILL);
-    execlp("stunnel", "stunnel", certificates.file("stunnel.conf").c_str(), nullptr);
-    _exit(127);
-  }
-  if (tunnel > 0) {
-    const auto outside = client_at(port);
-    (void)until_answered([&] { return mcl::inspect(outside, "ready"); });
-    all.push_back(unlocking("lock() + unlock(), stunnel", 1, outside));
-    all.push_back(wrapped("with_lock, stunnel", 1, outside));
-  }
+                              unlocking("lock() + unlock(), TLS", 1, inside)};
   compare("1 thread, loopback", all);
-  if (tunnel > 0 && kill(tunnel, SIGKILL) == 0) waitpid(tunnel, nullptr, 0);
 }
 
 }  // namespace
@@ -242,12 +205,8 @@ void compare_tls() {
 int main(int argc, char** argv) {
   if (argc > 1) rounds = std::stoi(argv[1]);
   if (argc > 2) length = std::chrono::milliseconds(std::stoi(argv[2]));
-  if (!brief) {
-    for (const auto delay : {250us, 0us}) {
-      for (const int threads : {1, 8, 64}) compare_threads(threads, delay);
-    }
-  }
-  compare_threads(brief ? 64 : 256, 1ms);
+  for (const int threads : {1, 8, 64}) compare_threads(threads, 250us);
+  for (const int threads : {1, 8}) compare_threads(threads, 0us);
   compare_best_effort(8);
   compare_tls();
 }
