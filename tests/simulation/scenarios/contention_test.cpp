@@ -127,6 +127,15 @@ TEST_P(Contended, SetExtendsItsLeasesIfItsWaitEndsWithASlowRoundTrip) {
   EXPECT_GT(set.remaining(), 29'690ms);
 }
 
+TEST_P(Contended, SetExtendsALeaseThatMaxHoldHasShortenedDuringItsWait) {
+  for (sim::Time hold = 205ms; hold < 230ms; hold += 2ms) {
+    lock_elsewhere("b", hold);
+    mcl::LockSet set(client, {"a", "b"}, {.timeout = 600ms, .renew = true, .max_hold = 700ms});
+    const std::lock_guard guard(set);
+    EXPECT_GT(set.remaining(), 590ms);
+  }
+}
+
 TEST_P(Contended, SetThatWaitedLengthensAReenteredLease) {
   lock_elsewhere("b", 30ms);
   mcl::RLock outer(client, "a", {.timeout = 10s});

@@ -14,13 +14,19 @@ namespace memcachedlock::detail {
 
 namespace {
 
+/// Returns the duration with which the holder should start. The last renewal may have been shorter,
+/// because `max_hold` starts over only when the acquire is complete.
+std::chrono::milliseconds promised_length(const RenewalPolicy& policy) {
+  return policy.is_growing() ? policy.current_length() : policy.length();
+}
+
 /// Returns whether so much of this key's lease has elapsed that it no longer counts as a full
 /// lease, even after allowing for a few round trips. That happens if the acquire got this key and
 /// then waited for another key, or for the same key on a second server (for a majority lock, or
 /// during a server list change). Only a fail-closed lock guarantees a full lease.
 bool lacks_guaranteed_lease(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
-  const std::chrono::milliseconds lease_length = key.lease->renewal_policy().current_length();
+  const std::chrono::milliseconds lease_length = promised_length(key.lease->renewal_policy());
   const Clock::duration round_trip_allowance = 4 * key.lease->last_round_trip();
   return lease_length - key.lease->remaining() >
          std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
@@ -40,8 +46,8 @@ bool needs_extension_after_wait(const KeyHold& key) {
   // remaining() does not show the age of a provisional lease, or of one that has been renewed.
   const RenewalPolicy& policy = key.lease->renewal_policy();
   if (Clock::now() - policy.since() > max_unchecked_hold) return true;
-  return policy.current_length() - key.lease->remaining() >
-         std::min(max_lease_shortfall(policy.current_length()), max_unchecked_hold);
+  return promised_length(policy) - key.lease->remaining() >
+         std::min(max_lease_shortfall(promised_length(policy)), max_unchecked_hold);
 }
 
 }  // namespace
