@@ -398,7 +398,8 @@ void CommandLine::add_servers_command() {
       "Wait this long, but at least 2s, for old leases to expire (default: the longest lease used)",
       [this](milliseconds time) { move.move.wait = time; });
   add_repeated_option(command, "--gone",
-                      "Skip this server of the old list, which has failed permanently",
+                      "Skip this server of the old list, which has failed permanently (majority "
+                      "locks need three servers in the new list)",
                       [this](const std::string& failed_servers) {
                         for (const ServerAddress& server : parse_servers(failed_servers)) {
                           move.move.gone.push_back(server);

@@ -31,18 +31,35 @@ constexpr const char* stray_list_advice =
     "if a list was recorded by mistake, stop its clients and restart only the servers that store "
     "it";
 
+bool is_listed(const ServerState& state, const std::string& list) {
+  return (',' + list + ',').find(',' + state.server + ',') != std::string::npos;
+}
+
 /// Returns advice if the user has named an unused server that is not in the recorded `list`, and
 /// otherwise an empty string.
 std::string unlisted_server_advice(const std::vector<ServerState>& states,
                                    const std::string& list) {
-  const std::string delimited_list = ',' + list + ',';
   for (const ServerState& state : states) {
-    if (state.confirmed || delimited_list.find(',' + state.server + ',') != std::string::npos)
-      continue;
+    if (state.confirmed || is_listed(state, list)) continue;
     return fmt::format("\n{} is not in that list, and can be added with servers move\n{}",
                        state.server, stray_list_advice);
   }
   return {};
+}
+
+/// Returns the options without which a change to `new_list` fails because a server that it removes
+/// is unreachable, or an empty string.
+std::string gone_servers_advice(const std::vector<ServerState>& states,
+                                const std::string& new_list) {
+  std::string options;
+  for (const ServerState& state : states) {
+    if (!state.problem().empty() && !is_listed(state, new_list))
+      options += " --gone " + state.server;
+  }
+  if (options.empty()) return {};
+  return options +
+         "\nuse --gone only for a server that has failed permanently; majority locks need three "
+         "servers in the new list";
 }
 
 /// Returns a summary of which server list the clients use, according to the servers.
@@ -69,9 +86,10 @@ std::string summarize_servers(const std::vector<ServerState>& states,
              lists[0] + unlisted_server_advice(states, lists[0]);
     }
     const std::string old_list = lists[0].substr(0, separator_pos);
-    return fmt::format("moving from {0} to {1}; complete the change with {2} servers move --to {1}",
-                       old_list, lists[0].substr(separator_pos + 3),
-                       detail::tool_command(old_list, options));
+    const std::string new_list = lists[0].substr(separator_pos + 3);
+    return fmt::format(
+        "moving from {0} to {1}; complete the change with {2} servers move --to {1}{3}", old_list,
+        new_list, detail::tool_command(old_list, options), gone_servers_advice(states, new_list));
   }
   std::string text =
       "the servers report different lists, which happens briefly during a server list change:";
@@ -189,7 +207,9 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
     const auto states = memcachedlock::show_servers(client);
     std::string question = summarize_servers(states, client.options()) + '\n';
     if (!options.move.gone.empty()) {
-      question += "The servers named by --gone must stay shut down or empty permanently.\n";
+      question +=
+          "The servers named by --gone must stay shut down or empty permanently.\n"
+          "Majority locks need three servers in the new list.\n";
     }
     prompt(question + fmt::format("Switch all clients to {}? [y/N] ", options.to));
     if (!read_confirmation()) {

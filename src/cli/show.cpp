@@ -262,7 +262,8 @@ std::string format_restart_guard(const Diagnosis& diagnosis) {
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
       "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
       format_duration(diagnosis.uptime),
-      diagnosis.flushes > 0 ? " and flushed " + flush_time_text : "", blocked_period_text);
+      diagnosis.flushes > 0 ? " and flushed " + flush_time_text + " (unless it runs with -F)" : "",
+      blocked_period_text);
 }
 
 std::string format_json(const nlohmann::json& json, JsonLayout layout) {

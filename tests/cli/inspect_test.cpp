@@ -149,7 +149,7 @@ TEST_F(CliOutage, AGuardIsShownBeforeTheFirstUse) {
 TEST_F(CliOutage, AGuardIsShownAfterAFlushUntilItEnds) {
   ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
   server.flush();
-  expect_note("and flushed since");
+  expect_note("and flushed since then (unless it runs with -F)");
   ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
   set_first_use(-3'600);  // keeps the guard at its beginning, however slow the machine is
   expect_note("from acquiring locks for about 30 s more");
