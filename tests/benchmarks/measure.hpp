@@ -4,8 +4,6 @@
 // server: the last release of one measurement may arrive after the next measurement has begun.
 #pragma once
 
-#include <sys/resource.h>
-
 #include <algorithm>
 #include <chrono>
 #include <cstdlib>
@@ -22,16 +20,6 @@ inline const bool brief = std::getenv("BRIEF") != nullptr;
 inline std::string new_key() {
   static int number = 100'000;
   return "key" + std::to_string(number++);
-}
-
-/// Returns the user and system CPU time of this process in seconds.
-inline double cpu_seconds() {
-  rusage used{};
-  getrusage(RUSAGE_SELF, &used);
-  const auto seconds = [](const timeval& time) {
-    return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_usec) / 1e6;
-  };
-  return seconds(used.ru_utime) + seconds(used.ru_stime);
 }
 
 /// Uses that much processor time. Unlike a sleep, it takes longer if the cores are busy.

@@ -19,8 +19,8 @@ else
   build=build/benchmarks
   # shellcheck disable=SC2086  # words
   need $build_packages memcached libgtest-dev redis-server libhiredis-dev postgresql \
-    libpqxx-dev libsqlite3-dev libcli11-dev nlohmann-json3-dev gnuplot-nox jq \
-    nutcracker iproute2 $boost_package
+    libpqxx-dev gnuplot-nox jq \
+    nutcracker iproute2
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds || ${1:-} == --quorum ]]; then
@@ -29,8 +29,8 @@ else
     exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
   cmake --build $build --target uncontended_benchmark \
-    quorum_benchmark threads_benchmark service_benchmark \
-    hot_key_benchmark lock_kinds_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
+    quorum_benchmark threads_benchmark \
+    hot_key_benchmark lock_kinds_benchmark burst_benchmark
 fi
 programs=$build/tests/benchmarks
 skipped=77  # the exit status of a benchmark that lacks the privileges it needs
@@ -89,14 +89,10 @@ if $brief; then
     names[$!]=${1##*/}
   }
   start $programs/quorum_benchmark 1 100
-  start $programs/faults_benchmark
-  start $programs/handler_benchmark
   start $programs/threads_benchmark 1 20
-  start $programs/service_benchmark 1 20
   start $programs/hot_key_benchmark 1 20
   start $programs/lock_kinds_benchmark 1 20
   start $programs/burst_benchmark "$work/burst.json"
-  start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
   start $programs/uncontended_benchmark
   status=0
   for pid in "${!names[@]}"; do
@@ -117,15 +113,11 @@ fi
 
 $programs/uncontended_benchmark
 $programs/threads_benchmark
-$programs/service_benchmark
 $programs/quorum_benchmark || [ $? = $skipped ]
-$programs/faults_benchmark
-$programs/handler_benchmark
 $programs/hot_key_benchmark "$@" || [ $? = $skipped ]
 $programs/lock_kinds_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json
 $programs/burst_benchmark $burst
-tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
 # The shaded seconds are those of the burst in burst_benchmark.cpp.
 chart $burst true .second median_ms logarithmic examples/guide/burst.svg \
