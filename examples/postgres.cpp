@@ -2,14 +2,11 @@
 // is refused. Variables such as PGHOST name the database.
 #include "memcachedlock/postgres.hpp"
 
-#include <chrono>
 #include <cstdio>
 #include <pqxx/pqxx>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
-
-using namespace std::chrono_literals;
 
 namespace {
 
@@ -71,16 +68,14 @@ int main() {
   };
   const auto count = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(key_fn, write);
 
-  const auto count_fenced = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
-      key_fn,
-      [&](const memcachedlock::Lease& lease, const std::string& path) {
+  const auto count_fenced = memcachedlock::with_lock(
+      key_fn, [&](const memcachedlock::Lease& lease, const std::string& path) {
         pqxx::transaction<pqxx::repeatable_read> work(connection);
         memcachedlock::fence(work, lease);  // throws LeaseLost if the token is stale
         const int hits = add_hit(work, path);
         work.commit();
         return hits;
-      },
-      {.first_lease = 500ms});
+      });
 
   const int first = count("/");
   std::printf("%d hits, %d runs\n", first, runs);

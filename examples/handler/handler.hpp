@@ -30,6 +30,7 @@ class AccountHandler {
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
     // Bypass a slow server. A shared cache keeps the defaults, so that its proxy times out first.
+    // Remove this check if the proxy has a longer timeout that you cannot change.
     if (!options.best_effort) options.connect_timeout = options.operation_timeout = 50ms;
     const memcachedlock::MemcachedClient client(servers, options);
     const memcachedlock::ZLockOptions limits{

@@ -9,7 +9,7 @@ metadata: {name: locks}
 spec:
   serviceName: locks
   replicas: 3
-  minReadySeconds: 75  # the delay between two servers in a rolling update
+  minReadySeconds: 120  # the delay between two servers in a rolling update
   selector: {matchLabels: {app: locks}}
   template:
     metadata: {labels: {app: locks}}

@@ -20,10 +20,10 @@ namespace memcachedlock {
 /// A highly available distributed lock that is held on a quorum of two out of three servers.
 ///
 /// Each key maps to three servers in the server list, and the lock stays held while any one of them
-/// is down, hung or restarting. Use it for leader election, scheduled jobs, and work that must
-/// continue during a memcached upgrade, and set LockOptions::renew for such long-running work. With
-/// fewer than three servers the lock still works, but a single server failure can cause lock loss.
-/// An uncontended acquisition takes about twice as long as with a Lock.
+/// is down, slow, hung or restarting. Use it for leader election, scheduled jobs, and work that
+/// must continue during a memcached upgrade, and set LockOptions::renew for such long-running work.
+/// With fewer than three servers the lock still works, but a single server failure can cause lock
+/// loss. An uncontended acquisition takes about twice as long as with a Lock.
 ///
 /// All servers must be reachable when a server list is first used, and when a lease is requested
 /// that is longer than any before.
@@ -34,9 +34,9 @@ namespace memcachedlock {
 ///
 /// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
 /// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the
-/// first acquisition takes that long. In a rolling restart, wait between servers for 45 s or 1.5
-/// times the longest lease, whichever is longer. To detect restarts, the client polls the servers
-/// in the background (every 5 s by default) from its first acquisition on.
+/// first acquisition takes that long. In a rolling restart, two servers must never be in their
+/// restart guards at once. To detect restarts, the client polls the servers in the background
+/// (every 5 s by default) from its first acquisition on.
 ///
 /// The interface and thread safety are the same as for a LockSet with one key, including shared
 /// (read) locking. Each server issues its own fencing token, so pass the whole lease() to fence().

@@ -62,7 +62,7 @@ namespace memcachedlock {
 ///   `final` to std::string first.)
 /// @param callable The function to wrap.
 /// @param timeout Lease duration, not a wait timeout (default: 30 s). See LockOptions::timeout.
-/// @param interval Maximum time between polls (default: 50 ms). See LockOptions::interval.
+/// @param interval Polling interval of a waiter that cannot be notified (default: 50 ms).
 /// @throws InvalidKey if the key is empty.
 /// @throws InvalidOption if an option is out of range.
 /// @throws InvalidServers if no client was provided and `MEMCACHEDLOCK_SERVERS` is malformed.

@@ -27,7 +27,7 @@ struct ZLockOptions {
   /// Lease duration, which limits how long a running writer excludes the others (default: 30 s).
   /// How long a crashed writer blocks them depends on `first_lease`.
   std::chrono::milliseconds timeout{30'000};
-  /// Maximum time between the polls of the first waiter (default: 50 ms).
+  /// Polling interval of a waiter that cannot be notified (default: 50 ms).
   std::chrono::milliseconds interval{50};
   bool renew = false;      ///< Whether to renew the lease while the lock is held (default: false).
   std::string scope = {};  ///< Namespace of the key (default: empty).

@@ -3,6 +3,7 @@
 CronJob's command with PROGRAM as memcachedlock. Runs under with_memcached.sh, and needs no cluster."""
 import os
 import pathlib
+import re
 import subprocess
 import sys
 
@@ -22,7 +23,12 @@ server_labels = servers["template"]["metadata"]["labels"]
 assert service["clusterIP"] == "None"
 assert service["selector"] == servers["selector"]["matchLabels"] == server_labels
 assert {"-M", "-F"} <= set(servers["template"]["spec"]["containers"][0]["args"])
-assert servers["minReadySeconds"] >= 45 + 30  # the gap between restarts plus the DNS cache
+
+guide = (pathlib.Path(directory).parent / "guide/high-availability.md").read_text()
+guard = int(re.search(r"renewed leases of (\d+) s", guide)[1])
+dns_cache, poll_interval, clock_error = 30, guard / 6, 5
+assert servers["minReadySeconds"] >= dns_cache + poll_interval + guard + clock_error
+assert f"`minReadySeconds: {servers['minReadySeconds']}`" in guide
 
 cron = specs["batch/v1", "CronJob", "reports"]
 pod = cron["jobTemplate"]["spec"]["template"]

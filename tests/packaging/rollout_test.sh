@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# rollout_test.sh SCRIPT PROGRAM: follows high-availability.md through a restart and the replacement of a dead server, with
+# SCRIPT as await_quorum.sh and PROGRAM as memcachedlock. Runs under with_three_servers.sh.
+set -euo pipefail
+PATH=$(dirname "$2"):$PATH
+read -r a b _ <<<"$SERVER_PIDS"
+trap 'kill $(jobs -rp) 2>/dev/null || true' EXIT
+start() { memcached -M -F -u root -U 0 -p 0 -s "$WORK/$1.sock" & }
+lock() { memcachedlock --request-timeout 20s run job --majority --lease 5s "$@" -- true; }
+
+memcachedlock --request-timeout 20s run first --lease 5s --wait 1m -- true
+start d
+kill -KILL "$a"
+"$1" 0 &
+waiting=$!
+# A script that ignored this server would now finish before its guard does.
+sleep 15
+start a
+wait $waiting
+kill -KILL "$b"
+lock --no-wait
+
+grep -q 'majority locks need three servers' <<<"$(memcachedlock doctor 2>&1)"
+new_list=$WORK/a.sock,$WORK/c.sock,$WORK/d.sock
+memcachedlock servers move --to "$new_list" --gone "$WORK/b.sock" --begin --yes
+suggestion=$(sed -n 's/.*complete the change with //p' <<<"$(memcachedlock servers show)")
+eval "$suggestion --yes"
+MEMCACHEDLOCK_SERVERS=$new_list lock --wait 1m
