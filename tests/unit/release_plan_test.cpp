@@ -29,18 +29,18 @@ TEST(ReleasePlan, BatchesOnlyTheKeysThatGainFromIt) {
        std::string(33, 'w'),
        {.allows_large_batches = false}},
       {"busy", idle_keys(3), "bbb", {.is_busy = true}},
-      {"two responses", {{needs_response}, {needs_response}, {idle}}, "rrw"},
+      {"two responses", {{needs_response}, {needs_response}, {idle}}, "llw"},
       {"three responses", {{needs_response}, {needs_response}, {needs_response}}, "bbb"},
       {"one contended", {{has_other_client}, {idle}}, "cw"},
       {"two contended", {{has_other_client}, {has_local_waiter}, {idle}}, "bbb"},
       {"recent contention", {{has_other_client}, {recently_contended}}, "bb"},
       {"handoff", {{has_local_waiter}, {recently_contended}, {recently_contended}}, "cww"},
-      {"handoff instead of a read", {{has_local_waiter, true}, {has_other_client, true}}, "rb"},
+      {"handoff instead of a read", {{has_local_waiter, true}, {has_other_client, true}}, "lb"},
       {"failed node", {{has_other_client}, {has_other_client}}, "cc", {.has_failed_node = true}}};
   for (Case one : cases) {
     detail::plan_release(one.keys, one.server);
     std::string stages;
-    for (const auto& key : one.keys) stages += "wcbr"[static_cast<std::size_t>(key.stage)];
+    for (const auto& key : one.keys) stages += "wcbl"[static_cast<std::size_t>(key.stage)];
     EXPECT_EQ(stages, one.stages) << one.name;
   }
 }

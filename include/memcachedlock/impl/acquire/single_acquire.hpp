@@ -21,21 +21,20 @@ namespace memcachedlock::detail {
 ///
 /// Between two attempts, the acquire is in one of these states:
 ///
-///     state         next attempt                    queue entry
-///     Direct        at `poll_at_`                   none, because it must line up locally first
-///     InLocalQueue  when the local queue wakes it   the front thread's, which the next one
-///     inherits Independent   at `poll_at_`                   its own, which no other thread
-///     inherits Outage        at `poll_at_`                   its own, if it had one when the
-///     request failed
+///     state         waits for        its queue entry
+///     Direct        `poll_at_`       none, because it must line up locally first
+///     InLocalQueue  the local queue  belongs to the front thread, and passes to the next
+///     Independent   `poll_at_`       is its own
+///     Outage        `poll_at_`       is its own, if it had one when the request failed
 ///
-/// It starts as Direct or, unless may_share_queue_entry(), as Independent. The transitions are:
+/// A notification ends any of these waits. The acquire starts as Direct if may_share_queue_entry(),
+/// and as Independent otherwise. The transitions are:
 ///
 ///     Direct        -> InLocalQueue  the key is contended
-///     InLocalQueue  -> Direct        a restart guard blocks the key, the process forks, or the
-///                                    acquire ends
-///     any           -> Outage        a request fails with OnUnavailable::retry
-///     Outage        -> Independent   the server responds, and Outage::is_independent is set
-///     Outage        -> Direct        the server responds otherwise (InLocalQueue, if contended)
+///     InLocalQueue  -> Direct        a restart guard, a fork, or the end of the acquire
+///     any           -> Outage        Unavailable is thrown with OnUnavailable::retry
+///     Outage        -> Independent   an attempt does not throw, and `is_independent` is set
+///     Outage        -> Direct        the same without that flag (InLocalQueue, if contended)
 class SingleAcquire final : public KeyAcquire {
  public:
   SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
@@ -71,7 +70,7 @@ class SingleAcquire final : public KeyAcquire {
 
   /// What the next attempt is, in any state. This matters only to an asynchronous acquire.
   enum class NextAttempt {
-    first,      ///< It is made even if the deadline has just passed.
+    first,      ///< It is made even after the deadline, and again after a restart pause.
     repeated,   ///< It is not made after the deadline.
     redirected  ///< It continues the last one at once, in the thread pool of another server.
   };
@@ -104,8 +103,9 @@ class SingleAcquire final : public KeyAcquire {
   NextAction handle_result(JointAcquire::Result&& result);
 
   /// Returns whether the acquire may wait behind other threads in the local queue. It may not if
-  /// other threads or processes use the same owner. Once that owner got the lock, this acquire
-  /// should reenter it, but would be stuck behind threads that are waiting for the owner's release.
+  /// it never waits, or if other threads or processes use the same owner. Once that owner got the
+  /// lock, this acquire should reenter it, but would be stuck behind threads that are waiting for
+  /// the owner's release.
   [[nodiscard]] bool may_share_queue_entry() const;
   /// Returns whether the acquire is in the local queue, or would join it to wait for a holder.
   [[nodiscard]] bool uses_local_queue() const;
@@ -130,6 +130,7 @@ class SingleAcquire final : public KeyAcquire {
   void end_as_timed_out();
   /// Leaves the local queue. If the process has a place in the queue in memcached that no other
   /// thread takes over, returns that place, and the caller must remove it.
+  /// With `keeps_queue_entry`, the acquire keeps its own place instead of passing it on.
   std::optional<QueueEntry> leave_local_queue(bool keeps_queue_entry = false) noexcept;
 
   const OwnerId& owner_;

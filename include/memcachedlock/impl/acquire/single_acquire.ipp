@@ -164,10 +164,12 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 }
 
 bool SingleAcquire::prepare_attempt() {
-  if (!is_redirected())
-    return !is_too_late_for_async_attempt() && (!is<InLocalQueue>() || prepare_poll());
-  next_attempt_ = NextAttempt::repeated;
-  return true;
+  if (is_redirected()) {
+    next_attempt_ = NextAttempt::repeated;
+    return true;
+  }
+  if (is_too_late_for_async_attempt()) return false;
+  return !is<InLocalQueue>() || prepare_poll();
 }
 
 bool SingleAcquire::prepare_poll() {
@@ -185,8 +187,7 @@ bool SingleAcquire::prepare_poll() {
 SingleAcquire::NextAction SingleAcquire::attempt(HandedOffLock* handed_off) {
   try {
     const NextAction action = try_acquire(handed_off);
-    if (is<Outage>() && uses_local_queue()) state_.emplace<Direct>();
-    if (is<Outage>()) state_.emplace<Independent>();
+    if (is<Outage>()) uses_local_queue() ? state_ = Direct{} : state_ = Independent{};
     return action;
   } catch (const Error& error) {
     return handle_error(error);

@@ -57,8 +57,8 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
   if (entry.cache_generation.may_have_ended_before(snapshot)) return false;
 
   const bool was_removal_sent = !std::exchange(release.reads_first, false);
-  auto [state, vacated] = evaluate_removal(entry.lock.server(), entry.lock->key,
-                                           entry.acquisition_id, snapshot, entry.record, entry.cas);
+  auto [state, vacated] = handle_removal(entry.lock.server(), entry.lock->key, entry.acquisition_id,
+                                         snapshot, entry.record, entry.cas);
   if (state == RemovalResult::State::still_present) return true;
 
   // If a deletion has succeeded, the append behind it may have reached the next holder's record.

@@ -63,9 +63,9 @@ struct RemovalResult {
 };
 
 /// If the entry is still present, updates the caller's `record` and `cas`. Otherwise notifies the
-/// waiters that now hold the lock.
-RemovalResult evaluate_removal(Server& server, const Key& key, const std::string& acquisition_id,
-                               const Snapshot& snapshot, Record& record, Cas& cas);
+/// waiters that now hold the lock, and updates the key's statistics.
+RemovalResult handle_removal(Server& server, const Key& key, const std::string& acquisition_id,
+                             const Snapshot& snapshot, Record& record, Cas& cas);
 
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.

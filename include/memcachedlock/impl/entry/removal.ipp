@@ -97,7 +97,7 @@ class EntryRemover {
     const Snapshot snapshot =
         append_to_record(server_, key_, release_log_ops(key_, record_, acquisition_id_));
     const auto [state, vacated] =
-        evaluate_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
+        handle_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
     if (state == RemovalResult::State::still_present) return std::nullopt;
 
     if (vacated) clean_up_record(server_, key_, *vacated, snapshot.lock->cas);
@@ -154,8 +154,8 @@ std::string release_log_ops(const Key& key, const Record& record,
   return log_ops;
 }
 
-RemovalResult evaluate_removal(Server& server, const Key& key, const std::string& acquisition_id,
-                               const Snapshot& snapshot, Record& record, Cas& cas) {
+RemovalResult handle_removal(Server& server, const Key& key, const std::string& acquisition_id,
+                             const Snapshot& snapshot, Record& record, Cas& cas) {
   using enum RemovalResult::State;
   // If there is no item, other clients may have acquired the lock after our append and deleted the
   // item when they released it. If the item belongs to another application, the lock was already
@@ -174,9 +174,9 @@ RemovalResult evaluate_removal(Server& server, const Key& key, const std::string
   if (current->waiters() + 1 >= max_queued_waiters)
     stats.note_left_full_queue(std::hash<std::string>{}(key.item()));
 
+  if (current->was_present_at_release == true) return {removed, std::move(current)};
   // The log proves nothing if the removal is missing from it (after a compaction or a flush), or
   // was resent, because its first copy may have removed the entry.
-  if (current->was_present_at_release == true) return {removed, std::move(current)};
   const bool is_proven = current->was_present_at_release == false && !snapshot.is_write_in_doubt;
   return {is_proven ? was_already_gone : unknown, std::move(current)};
 }

@@ -8,12 +8,12 @@
 
 namespace memcachedlock::detail {
 
-/// What the holder knows about a key. The first two can be unlocked without a response, and the
-/// last two are *contended*.
+/// What the holder knows about a key. The order matters: the release needs a response from
+/// `needs_response` on (for example to report its outcome), and the last two are contended now.
 enum class KeyUse { idle, recently_contended, needs_response, has_other_client, has_local_waiter };
 
 /// The stages run in this order, and all except `batch` release their keys one by one.
-enum class ReleaseStage { without_response, contended, batch, remainder };
+enum class ReleaseStage { without_response, contended, batch, left_to_caller };
 
 struct PlannedRelease {
   KeyUse use;
@@ -40,19 +40,18 @@ inline bool prefers_batch(std::span<const PlannedRelease> keys, ReleaseCondition
     return std::ranges::count(keys, use, &PlannedRelease::use);
   };
   const auto handoffs = count(KeyUse::has_local_waiter);
-  return count(KeyUse::has_other_client) +
-             (handoffs > 0 ? handoffs : count(KeyUse::recently_contended)) >
-         1;
+  const auto recent = handoffs > 0 ? 0 : count(KeyUse::recently_contended);
+  return handoffs + count(KeyUse::has_other_client) + recent > 1;
 }
 
-/// Moves the keys that are better released individually out of the batch.
+/// Every key starts in the stage `batch`. Moves those that are better released individually.
 inline void plan_release(std::span<PlannedRelease> keys, ReleaseConditions server) {
   using enum ReleaseStage;
   if (prefers_batch(keys, server)) {
     // A handoff is faster than reading and releasing the key for a local thread to acquire it
     // again.
     for (PlannedRelease& key : keys)
-      if (key.use == KeyUse::has_local_waiter && key.reads_first) key.stage = remainder;
+      if (key.use == KeyUse::has_local_waiter && key.reads_first) key.stage = left_to_caller;
     return;
   }
 
@@ -63,7 +62,7 @@ inline void plan_release(std::span<PlannedRelease> keys, ReleaseConditions serve
   // Two deletions take no more round trips than a batch that reads first.
   if (std::ranges::count(keys, batch, &PlannedRelease::stage) > 2) return;
   for (PlannedRelease& key : keys)
-    if (key.stage == batch) key.stage = remainder;
+    if (key.stage == batch) key.stage = left_to_caller;
 }
 
 }  // namespace memcachedlock::detail

@@ -4,8 +4,9 @@
 // A *growing* lease starts shorter than LockOptions::timeout, and each renewal lengthens it.
 //
 // A lease is *exposed* if application code may rely on it, for example because that code can see
-// the lease or its fencing token. Only a plain with_zlock() call has an unexposed lease, whose loss
-// causes at worst a conflict that the store detects. The library asks three different questions:
+// the lease or its fencing token. Only with_zlock() (see first_lease_of()) has an unexposed lease,
+// whose loss causes at worst a conflict that the store detects. The library asks three different
+// questions:
 //
 // - LockSpec::exposes_lease: does this lock expose the lease that it acquires or reenters?
 // - RenewalPolicy::is_unexposed(): has no lock exposed this lease so far? A nested lock can expose
@@ -13,8 +14,9 @@
 // - RenewalPolicy::is_provisional(): is the lease unexposed, and did it also start shorter than its
 //   `timeout`? It may then expire without being lost, and must be extended before it is exposed.
 //
-// The installed headers keep two other names, because they are part of the ABI. They pass `LeaseIs`
+// The public headers keep two other names, because they are part of the ABI. They pass `LeaseIs`
 // to first_lease_of(), which requests an unexposed lease by setting FirstLease::is_provisional.
+// LockSpec::first_lease keeps that flag only if the lease also starts short.
 #pragma once
 
 #include <algorithm>
