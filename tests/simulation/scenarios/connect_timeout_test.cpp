@@ -23,7 +23,7 @@ class ConnectTimeout : public testing::TestWithParam<bool> {
   const mcl::MemcachedClient client{server.address(), {.best_effort = GetParam()}};
 };
 
-TEST_P(ConnectTimeout, IsRetriedOnAnOpenConnectionUnlessAWriteMayBeInFlight) {
+TEST_P(ConnectTimeout, IsRetriedOnAnOpenConnection) {
   int failures = 0;
   std::vector<std::jthread> threads;
   for (const char* const key : {"a", "b", "c"}) {
@@ -32,7 +32,7 @@ TEST_P(ConnectTimeout, IsRetriedOnAnOpenConnectionUnlessAWriteMayBeInFlight) {
     });
   }
   threads.clear();
-  EXPECT_EQ(failures, GetParam() ? 2 : 0);
+  EXPECT_EQ(failures, 0);
 }
 
 TEST_P(ConnectTimeout, OfTheRestartWatchLeavesTheHolderItsConnection) {
@@ -50,6 +50,16 @@ TEST_P(ConnectTimeout, OfAnIdleClientFailsOnlyOneCall) {
 TEST_P(ConnectTimeout, AtAHungServerIsNotRetried) {
   server.pause();
   EXPECT_LT(sim::time_of([&] { EXPECT_FALSE(can_lock("key", {.renew = true})); }), 1100ms);
+}
+
+TEST_P(ConnectTimeout, DoesNotMakeAFailOpenLockWaitForAConnection) {
+  struct Conflict {};
+  const auto write = mcl::with_zlock<Conflict>(client, "key", [] {}, {.renew = true});
+  sim::sleep(100ms);
+  server.pause(5s);
+  write();
+  sim::sleep(200ms);
+  EXPECT_LT(sim::time_of(write), 10ms);
 }
 
 INSTANTIATE_TEST_SUITE_P(BestEffort, ConnectTimeout, testing::Bool());

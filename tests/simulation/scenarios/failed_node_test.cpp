@@ -150,6 +150,18 @@ TEST_F(BestEffortProxy, AKeyOfAHungNodeFailsFastForAWhile) {
   EXPECT_TRUE(bad.try_lock());
 }
 
+TEST_F(BestEffortProxy, AHungNodeIsNotMistakenForAConnectTimeout) {
+  const auto proxied = proxy_client();
+  time_to_fail = 3s;
+  mcl::Lock bad(proxied, "bad");
+  const auto lock_bad_key = [&] { EXPECT_THROW(bad.lock(), mcl::Unavailable); };
+  const std::jthread caller([&] { EXPECT_LT(sim::time_of(lock_bad_key), 1200ms); });
+  for (int count = 0; count < 8; ++count) {
+    sim::sleep(100ms);
+    EXPECT_TRUE(runs_locked(proxied, "good"));
+  }
+}
+
 TEST_F(BestEffortProxy, AStrayErrorDoesNotMakeAHealthyReleaseLost) {
   reports_noreply_errors = true;
   const auto proxied = proxy_client(1);

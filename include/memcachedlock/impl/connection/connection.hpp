@@ -61,6 +61,8 @@ class Connection {
   [[nodiscard]] bool is_open() const noexcept {
     return first_response_at_ != Clock::time_point::max();
   }
+  /// Whether the connection has neither received a response nor sent a command for an item.
+  [[nodiscard]] bool is_connecting() const noexcept { return !is_open() && !has_sent_request_; }
   [[nodiscard]] Clock::time_point request_sent_at() const noexcept { return request_sent_at_; }
   /// Whether the server has responded since begin().
   [[nodiscard]] bool has_response() const noexcept { return has_response_; }
@@ -160,6 +162,7 @@ class Connection {
   std::chrono::milliseconds socket_timeout_;
   std::atomic<bool> is_aborted_{false};
   bool closes_with_reset_ = false;
+  bool has_sent_request_ = false;
   bool has_response_ = false;
   bool has_unanswered_write_ = false;
   bool was_server_added_to_handle_ = false;

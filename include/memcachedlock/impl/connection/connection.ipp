@@ -186,6 +186,7 @@ void Connection::write(const Write& request) {
   const std::string_view key = request.key;
   const auto throw_if_failed = [this](memcached_return_t code) {
     if (memcached_failed(code)) fail(code);
+    has_sent_request_ = true;
   };
 
   if (request.command == Command::remove || request.command == Command::remove_or_append) {
@@ -218,6 +219,7 @@ void Connection::send_gets(std::span<const std::string_view> keys) {
   }
   const auto code = memcached_mget(handle, key_data.data(), key_lengths.data(), keys.size());
   if (memcached_failed(code)) fail(code);
+  has_sent_request_ = true;
 }
 
 template <class OnItem>
