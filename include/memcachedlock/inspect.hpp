@@ -96,6 +96,7 @@ struct LockStatus {
                                                                      std::string_view scope = {});
 
 /// Returns all locks on one server that have the client's ClientOptions::prefix, sorted by key.
+/// A majority lock is listed by its first server, or by its second if the first lacks it or fails.
 ///
 /// This requires memcached 1.4.31 or later, without authentication. Before memcached 1.6.10, a lock
 /// that changes during the call may be missing from the result. `server` must be a node's own

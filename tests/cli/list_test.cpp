@@ -46,6 +46,31 @@ TEST_F(Cli, ListShowsTheLocksOfAllServers) {
   EXPECT_EQ(Json::parse(run({"list", "--prefix", "other:", "--json"}).output).size(), 0U);
 }
 
+TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
+  const LocalServer second;
+  const std::string all = server.address() + "," + second.address();
+  const auto client = patient_client(all);
+  std::string key = "my job";
+  while (client.server_of(key).to_string() != server.address()) key += 's';
+  // Copy an ordinary lock's record, because a majority lock would wait for the restart guard.
+  mcl::Lock lock(client, key, {.timeout = 1h});
+  lock.lock();
+  const std::string item = mcl::Key("memcachedlock:", "", key).item();
+  const std::string record = server.get(item);
+  (void)second.ask("set memcachedlock:^1^" + item.substr(item.find(':') + 1) + " 0 0 " +
+                   std::to_string(record.size()) + "\r\n" + record);
+  const auto expect_listed_once = [&] {
+    const Json locks = Json::parse(run_at(all, {"list", "--json"}).output);
+    ASSERT_EQ(locks.size(), 1U);
+    EXPECT_EQ(locks[0]["key"], key);
+  };
+  expect_listed_once();
+  (void)server.ask("delete " + item);
+  expect_listed_once();
+  server.stop();
+  expect_listed_once();
+}
+
 // Promise: `inspect` and `break` accept what `list` shows. The item of a key with a blank, an
 // umlaut or more than 250 bytes is named by a digest.
 TEST_F(Cli, WhatListShowsCanBeUsed) {

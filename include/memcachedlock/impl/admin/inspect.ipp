@@ -4,7 +4,9 @@
 
 #include <algorithm>
 #include <exception>
+#include <iterator>
 #include <optional>
+#include <set>
 #include <span>
 #include <utility>
 
@@ -275,6 +277,45 @@ std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const 
   return held_replicas.empty() ? std::nullopt : std::optional(held_replicas[holder_replica_index]);
 }
 
+/// Returns the key of the majority lock whose second replica has the given item name.
+std::optional<Key> key_of_second_replica(const std::string& prefix, std::string_view item) {
+  const std::string replica_prefix = prefix + "^1^";
+  if (!item.starts_with(replica_prefix)) return std::nullopt;
+  return Key::from_item(prefix, prefix + std::string(item.substr(replica_prefix.size())));
+}
+
+/// Reads the keys' replicas of the given rank from `server`, and returns those that are held.
+std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Server& server,
+                                   const std::vector<Key>& keys, int rank) {
+  const std::string& prefix = cluster.options().prefix;
+  std::vector<LockStatus> locks;
+  detail::for_each_chunk(
+      keys, detail::Server::max_locks_per_request, [&](std::span<const Key> chunk) {
+        std::vector<Key> replicas;
+        for (const Key& key : chunk) replicas.push_back(key.copy(prefix, rank));
+        const auto snapshots = server.read_all(replicas);
+        for (std::size_t index = 0; index < chunk.size(); ++index) {
+          auto status = status_of(server, chunk[index], prefix, snapshots[index]);
+          if (!status) continue;
+          status->moves_to = destination_server_name(cluster, server, replicas[index]);
+          locks.push_back(*std::move(status));
+        }
+      });
+  return locks;
+}
+
+/// Removes the keys that their first server lists, so that no majority lock is listed twice.
+/// REQUIRES: the keys have the same second server, which implies that they have the same first one.
+void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector<Key>& keys) try {
+  if (keys.empty()) return;
+  std::set<std::string> held_items;
+  for (const LockStatus& status : read_locks(cluster, cluster.server_of(keys.front()), keys, 0))
+    held_items.insert(status.item);
+  std::erase_if(keys, [&](const Key& key) { return held_items.contains(key.item()); });
+} catch (const Error&) {
+  // A failed server lists nothing.
+}
+
 }  // namespace
 
 std::string own_token_prefix() { return std::string(detail::process_random_id()); }
@@ -297,6 +338,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   detail::Cluster& cluster = detail::Cluster::of(client);
   const std::string& prefix = client.options().prefix;
   std::vector<Key> keys;
+  std::vector<Key> majority_keys;
   bool is_routed_by_list = false;
   try {
     detail::Server& server = cluster.server_at(address);
@@ -313,19 +355,15 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     // by its own hash.
     if (key && (!is_routed_by_list || cluster.server_of(*key).address() == address))
       keys.push_back(*std::move(key));
+    // A quorum that lacks the first replica includes the second one.
+    key = key_of_second_replica(prefix, item);
+    if (key && cluster.server_of(key->copy(prefix, 1)).address() == address)
+      majority_keys.push_back(*std::move(key));
   }
-  std::vector<LockStatus> locks;
-  detail::for_each_chunk(
-      keys, detail::Server::max_locks_per_request, [&](std::span<const Key> chunk) {
-        detail::Server& server = cluster.server_at(address);
-        const auto snapshots = server.read_all(chunk);
-        for (std::size_t index = 0; index < chunk.size(); ++index) {
-          auto status = status_of(server, chunk[index], prefix, snapshots[index]);
-          if (!status) continue;
-          status->moves_to = destination_server_name(cluster, server, chunk[index]);
-          locks.push_back(*std::move(status));
-        }
-      });
+  erase_keys_held_at_first_server(cluster, majority_keys);
+  detail::Server& server = cluster.server_at(address);
+  std::vector<LockStatus> locks = read_locks(cluster, server, keys, 0);
+  std::ranges::move(read_locks(cluster, server, majority_keys, 1), std::back_inserter(locks));
   std::ranges::sort(locks, {}, &LockStatus::key);
   return locks;
 }
