@@ -45,7 +45,7 @@ class LockRef;
 /// the same states as a BasicLock. The observer receives events for each key.
 ///
 /// Up to 256 short, uncontended keys on the same server, or about 50 of the longest, are acquired
-/// in one round trip. That limit is 32 in best-effort mode and with the binary protocol.
+/// in one round trip. A batch has at most 32 keys in best-effort mode and with the binary protocol.
 /// Keys are acquired one at a time if they have other holders, or with
 /// LockOptions::majority. See `guide/lock-modes.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {

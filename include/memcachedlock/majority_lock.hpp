@@ -30,7 +30,7 @@ namespace memcachedlock {
 ///
 /// All users of a key must use MajorityLock or LockOptions::majority. If a plain Lock and a
 /// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. The mismatch can
-/// go undetected while the key's first server is down, is slow or has just restarted.
+/// go undetected while the key's first server is down or slow, or has just stalled or restarted.
 ///
 /// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
 /// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the

@@ -135,8 +135,8 @@ enum class WarningKind {
   /// no event and PrometheusObserver does not count it.
   locks_back,
   evictions,  ///< A fail-closed lock in the default mode uses a server that has evicted items.
-  /// A server of majority locks has been failing for several seconds, so they would not survive
-  /// another failure.
+  /// A server that stores majority locks has been failing for several seconds, so they would not
+  /// survive another failure.
   degraded_quorum
 };
 

@@ -107,7 +107,7 @@ enum class Mode {
 /// - The next waiter is delayed by up to about 2.5 s for all crashed waiters together. The delay is
 ///   shorter if they requested leases of less than 2 s.
 /// - While an earlier reader or semaphore holder keeps the key, a crashed writer that was waiting
-///   blocks new ones for its whole lease.
+///   blocks new holders for its whole lease.
 /// - A caller that only uses try_lock() can find the key locked for up to about 6 s after its first
 ///   failed attempt. This delay can repeat for each crashed waiter.
 struct LockOptions {

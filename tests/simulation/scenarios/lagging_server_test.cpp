@@ -118,6 +118,15 @@ TEST_P(LaggingServer, IsUsedByTheSameTryLockIfAnotherFails) {
   }
 }
 
+TEST_P(LaggingServer, IsUsedIfTheThirdServerHasAStrandedEntry) {
+  slow_down(20ms);
+  block(2);
+  mcl::MajorityLock lock(client, "key");
+  ASSERT_TRUE(lock.try_lock());
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(lock.try_lock_for(5s)); }), 1s);
+}
+
 TEST_P(LaggingServer, IsAwaitedOnlyInTheCommonOrder) {
   slow_down(30ms);
   const std::size_t failed = GetParam() == 2 ? 1 : 2;
@@ -142,7 +151,7 @@ TEST_P(LaggingServer, IsNotLeftOutDuringTheRestartGuardOfAnother) {
 TEST_P(LaggingServer, NeitherDelaysAWaiterNorShortensItsLease) {
   slow_down(400ms);
   const std::size_t awaited = GetParam() == 2 ? 1 : 2;
-  for (const sim::Time wait : {150ms, 2000ms}) {
+  for (const sim::Time wait : {150ms, awaited == 1 ? 2000ms : 250ms}) {
     block(awaited);
     std::jthread waiter([&] {
       mcl::MajorityLock lock(client, "key", {.timeout = 5s});
@@ -218,7 +227,8 @@ TEST_P(LaggingServer, CausesAWarningOnlyIfItKeepsFailing) {
   sick.stop();
   sim::sleep(11s);
   ASSERT_EQ(warnings->texts.size(), 1U);
-  EXPECT_TRUE(contains(warnings->texts[0], "no spare server until " + sick.address()));
+  EXPECT_TRUE(contains(warnings->texts[0], "majority locks that use " + sick.address()));
+  EXPECT_FALSE(contains(warnings->texts[0], "memcachedlock: "));
   sim::sleep(70s);
   EXPECT_EQ(warnings->texts.size(), 2U);
 }

@@ -1,9 +1,9 @@
 // Manages the leases that an owner already holds (its outer leases) while a nested acquire cannot
 // reenter one of them, for example after memcached was restarted.
 //
-// A lease is unexposed as long as no application code has seen it or its fencing token. Such a
-// lease can be yielded, which means giving it up so that the nested acquire can lock the key from
-// scratch. See PROTOCOL.md, "Rules of growing leases" and "Rules of restarts".
+// An unexposed lease (spec/renewal_policy.hpp) can be yielded, which means giving it up so that the
+// nested acquire can lock the key from scratch. See PROTOCOL.md, "Rules of growing leases" and
+// "Rules of restarts".
 #pragma once
 
 #include "../lease/key_lease.hpp"

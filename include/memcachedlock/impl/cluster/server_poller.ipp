@@ -110,8 +110,10 @@ class ServerPoll final : public Scheduler::Task {
     if (now < *next_warning_at_) return;
     next_warning_at_ = now + std::chrono::minutes(1);
 
-    const std::string text =
-        "majority locks have no spare server until " + server_.name() + " recovers: " + *error;
+    constexpr std::string_view prefix = "memcachedlock: ";
+    const std::string text = "majority locks that use " + server_.name() +
+                             " cannot survive another failure until you restore that server: " +
+                             error->substr(prefix.size());
     if (!options.observer) return report_warning(WarningKind::degraded_quorum, text);
     notify_warning(options, WarningKind::degraded_quorum, text);
   }

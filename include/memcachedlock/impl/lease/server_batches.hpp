@@ -27,8 +27,8 @@ using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 /// same server and rank (replica index) form a batch. Clients acquire a majority lock from rank 0
 /// upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then finds
 /// the other ranks already free. A spare replica comes last, so that its lagging server does not
-/// delay the quorum. Within a batch the calls stay in key order, which is the order in which all
-/// threads lock entry mutexes.
+/// delay the quorum, although the caller still waits for it. Within a batch the calls stay in key
+/// order, which is the order in which all threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
 template <class Call>

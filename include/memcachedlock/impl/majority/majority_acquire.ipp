@@ -123,7 +123,12 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   replica_acquire_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_acquire_->step(/*cancelled=*/false);
   const auto restart_guard_end = replica_acquire_->blocked_until();
-  if (next_step && !restart_guard_end) return keep_waiting_for_replica(*next_step);
+  // An entry that is stranded on the last server must not block a key that is free on the others.
+  const bool has_alternative = round_->left_out_rank && rank_ == max_replicas - 1;
+  const bool stops_waiting =
+      restart_guard_end ||
+      (has_alternative && Clock::now() >= replica_acquire_began_at_ + max_wait_holding_replicas);
+  if (next_step && !stops_waiting) return keep_waiting_for_replica(*next_step);
   held_replicas_[rank_] = std::static_pointer_cast<SingleLease>(replica_acquire_->result().lease);
   if (!held_replicas_[rank_]) blocking_lock_ = replica_acquire_->blocking_lock();
   end_replica_acquire();
@@ -135,7 +140,7 @@ std::optional<NextStep> MajorityAcquire::step_replica_acquire() {
   // replicas so that none of them gets a quorum.
   if (!held_replicas_[rank_] && !restart_guard_end && !round_->is_reacquiring_released_ranks) {
     notify_contended();
-    return time_out();
+    if (!has_alternative) return time_out();
   }
   return Clock::now() < quorum_valid_until(held_replicas_) ? finish() : begin_next_replica();
 }

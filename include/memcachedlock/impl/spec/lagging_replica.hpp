@@ -1,5 +1,5 @@
-// Decides which server of a majority lock, if any, is contacted last because it lags far behind the
-// other two (PROTOCOL.md, "Rules of majorities"). The choice affects only latency, never safety.
+// Decides which server of a majority lock, if any, is avoided because it lags far behind the
+// other two (PROTOCOL.md, "Rules of majorities"). The choice never affects mutual exclusion.
 #pragma once
 
 #include <algorithm>
