@@ -9,6 +9,7 @@ start() { memcached -M -F -u root -U 0 -p 0 -s "$WORK/$1.sock" & }
 lock() { memcachedlock --request-timeout 20s run job --majority --lease 5s "$@" -- true; }
 
 memcachedlock --request-timeout 20s run first --lease 5s --wait 1m -- true
+if "$1" 0 --servers "$WORK/a.sock,$WORK/b.sock"; then exit 1; fi
 start d
 kill -KILL "$a"
 "$1" 0 &
@@ -19,6 +20,7 @@ start a
 wait $waiting
 kill -KILL "$b"
 lock --no-wait
+grep -q 'b.sock cannot survive' <<<"$(memcachedlock run job --majority --lease 5s -- sleep 12 2>&1)"
 
 grep -q 'majority locks need three servers' <<<"$(memcachedlock doctor 2>&1)"
 new_list=$WORK/a.sock,$WORK/c.sock,$WORK/d.sock
