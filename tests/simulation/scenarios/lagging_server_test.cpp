@@ -139,6 +139,18 @@ TEST_P(LaggingServer, IsAwaitedOnlyInTheCommonOrder) {
   unblock(GetParam());
 }
 
+TEST_P(LaggingServer, IsNotLeftOutOfLaterRounds) {
+  slow_down(20ms);
+  block(0);
+  block(2);
+  const std::jthread waiter([&] { lock_once(mcl::MajorityLock(client, "key")); });
+  sim::sleep(900ms);
+  EXPECT_TRUE(contains(at_rank(0).get(item(0)), "@p0:"));
+  EXPECT_FALSE(is_locked_at(1));
+  unblock(0);
+  unblock(2);
+}
+
 TEST_P(LaggingServer, IsNotLeftOutDuringTheRestartGuardOfAnother) {
   at_rank(other_rank(2)).restart();
   slow_down(30ms);
@@ -176,6 +188,19 @@ TEST_P(LaggingServer, IsReleasedLast) {
   });
   EXPECT_EQ(lock.release(), mcl::Release::released);
   EXPECT_FALSE(is_locked_at(GetParam()));
+}
+
+TEST_P(LaggingServer, IsReleasedInTheUsualOrderIfTheQuorumNeedsIt) {
+  at_rank(0).lets_pass = [](const sim::Host&) { return false; };
+  mcl::MajorityLock lock(client, "key");
+  lock.lock();
+  at_rank(0).lets_pass = [](const sim::Host&) { return true; };
+  slow_down(100ms);
+  const std::jthread checking([&] {
+    sim::sleep(5ms);
+    EXPECT_EQ(is_locked_at(1), GetParam() == 2);
+  });
+  EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
 TEST_P(LaggingServer, LeavesOneWinnerAmongClientsThatDisagree) {

@@ -10,8 +10,7 @@ namespace memcachedlock::detail {
 /// Returns whether a warning of this kind is also reported as an EventKind::warning event. The
 /// other kinds already have dedicated events.
 constexpr bool is_warning_event(WarningKind kind) {
-  return kind >= WarningKind::self_wait && kind != WarningKind::locks_back &&
-         kind != WarningKind::degraded_quorum;
+  return kind >= WarningKind::self_wait && kind != WarningKind::locks_back;
 }
 
 /// Writes the warning to standard error as one line. The line is dropped if its kind exceeds the

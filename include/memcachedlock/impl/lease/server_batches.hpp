@@ -134,8 +134,7 @@ class ServerBatches {
   std::span<Call> take_batch() noexcept {
     const Call& first = unsent_calls_.front();
     const auto end = std::ranges::find_if(unsent_calls_, [&](const Call& call) {
-      return call.is_spare != first.is_spare || call.rank != first.rank ||
-             &server_of(call) != &server_of(first);
+      return call.rank != first.rank || &server_of(call) != &server_of(first);
     });
     const std::span batch(unsent_calls_.begin(), end);
     unsent_calls_ = unsent_calls_.subspan(batch.size());

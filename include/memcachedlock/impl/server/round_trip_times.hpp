@@ -41,7 +41,6 @@ class RoundTripTimes {
   [[nodiscard]] bool has_stalled_recently() const noexcept {
     return Clock::now() < last_stall_at_.load(relaxed) + std::chrono::seconds(5);
   }
-  void record_stall(Clock::time_point now) noexcept { last_stall_at_.store(now, relaxed); }
 
   void record_request(Clock::time_point began) noexcept {
     if (unresponsive_since_.load(relaxed) == Clock::time_point{})
@@ -56,7 +55,7 @@ class RoundTripTimes {
     const auto waited =
         now - (silent_since == Clock::time_point{} ? began : std::min(began, silent_since));
     // A request takes up to four round trips if it has to connect.
-    if (waited > 4 * typical() + std::chrono::milliseconds(100)) record_stall(now);
+    if (waited > 4 * typical() + std::chrono::milliseconds(100)) last_stall_at_.store(now, relaxed);
     previous_duration_.store(last(), relaxed);
     last_duration_.store(now - began, relaxed);
     if (!is_foreground_thread) return;

@@ -38,14 +38,12 @@ struct ServerLag {
 
 /// Applies choose_lagging_rank() to the servers of a majority lock, without sending a request.
 [[nodiscard]] inline std::optional<std::size_t> lagging_rank(const LockSpec& spec) {
-  constexpr std::chrono::hours delay_of_failed_server{1};
   std::array<ServerLag, max_replicas> lags;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     Server& server = spec.cluster->membership().list->server_of(spec.key, rank);
     const RoundTripTimes& times = server.round_trips();
     lags[rank] = {std::max(times.typical(), times.unresponsive_for()),
                   times.has_stalled_recently()};
-    if (server.breaker().skips(CallerKind::fail_open)) lags[rank].delay = delay_of_failed_server;
   }
   return choose_lagging_rank(lags);
 }
