@@ -26,9 +26,9 @@ class Redlock {
       setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
       sockaddr_in address{AF_INET, htons(redis_port), {}, {}};
       inet_pton(AF_INET, DelayedNetwork::address_of(host).c_str(), &address.sin_addr);
-      (void)connect(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof address);
       pollfd connecting{descriptor, POLLOUT, 0};
-      poll(&connecting, 1, response_timeout_ms);
+      if (connect(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0)
+        poll(&connecting, 1, response_timeout_ms);
       sockets_.at(host) = {descriptor, POLLIN, 0};
     }
   }
