@@ -173,8 +173,8 @@ std::string server_removal_advice(const Routing& list, const Server& unresponsiv
   std::vector<ServerAddress> remaining_servers = list.addresses();
   std::erase(remaining_servers, unresponsive_server.address());
   return fmt::format(
-      "; if the server is permanently gone, run: {} servers move --to {} --gone {} (majority locks "
-      "need three servers, so add a replacement to --to if fewer remain)",
+      "; majority locks need three servers, so add a replacement to --to if fewer would remain; "
+      "if the server is permanently gone, run: {} servers move --to {} --gone {}",
       tool_command(list.text(), unresponsive_server.options()), list_text(remaining_servers),
       unresponsive_server.name());
 }
