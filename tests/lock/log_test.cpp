@@ -49,7 +49,7 @@ class FullItem : public HandWritten<LocalServer> {
 // Fault: a holder has died, and its item is full. Promise: its entry is removed all the same.
 TEST_F(FullItem, ExpiredEntriesAreRemoved) {
   const std::string end = time_in(3'600);
-  fill("mcl2 0 +" + entry("dead.1", end));
+  fill("mcl2 0 +" + entry("dead.1", end, "3600000"));
   lock_once(mcl::Lock(client, "other"));  // the first contact takes more requests
   const long before = server.counted({"cmd_get"});
   mcl::Lock lock(client, "key", {.interval = 1min});  // so that it seldom polls
@@ -64,7 +64,7 @@ TEST_F(FullItem, ExpiredEntriesAreRemoved) {
 // Fault: the record of a named owner is full, so another member can't join. Promise: that member
 // waits, and reports no error.
 TEST_F(FullItem, ANamedOwnerWaits) {
-  fill("mcl2 0 +other.1:x:1000:" + time_in(3'600) + ":0:1:-:n:o@elsewhere:1:1");
+  fill("mcl2 0 +other.1:x:3600000:" + time_in(3'600) + ":0:1:-:n:o@elsewhere:1:1");
   lock_once(mcl::Lock(client, "other"));  // the first contact takes more requests
   const long before = server.counted({"cmd_get"});
   mcl::RLock lock(client, "key", {.owner = mcl::OwnerId::named("o")});
@@ -135,7 +135,7 @@ TEST_F(Log, OtherProgramsItemsAreNotReplaced) {
       "acquire",
       [&] {
         lock.emplace(client, "key");
-        put("mcl2 " + time_in(3'600) + " +" + entry("holder", time_in(3'600)));
+        put("mcl2 " + time_in(3'600) + " +" + entry("holder", time_in(3'600), "3600000"));
         EXPECT_FALSE(lock->try_lock_for(20ms));
       },
       [&] { EXPECT_THROW((void)lock->try_lock_for(20ms), mcl::ServerError); });
