@@ -1,5 +1,7 @@
 // New connections time out while the open ones still work.
+#include "event_loop.hpp"
 #include "scenario.hpp"
+#include "support/lock_once.hpp"
 
 namespace connect_timeout_test {
 namespace {
@@ -62,7 +64,43 @@ TEST_P(ConnectTimeout, DoesNotMakeAFailOpenLockWaitForAConnection) {
   EXPECT_LT(sim::time_of(write), 10ms);
 }
 
+TEST_P(ConnectTimeout, OfOtherThreadsDoesNotDelayAnEventLoop) {
+  for (const auto timeout : {1000ms, 5ms}) {
+    const mcl::MemcachedClient shared(server.address(),
+                                      {.operation_timeout = timeout, .best_effort = GetParam()});
+    server.host().drops_syns = false;
+    lock_once(mcl::Lock(shared, "first"));
+    server.host().drops_syns = true;
+    // One thread gets the open connection, and the other two hang while they connect.
+    std::vector<std::jthread> threads;
+    for (const char* const key : {"a", "b", "c"})
+      threads.emplace_back([&shared, key] { lock_once(mcl::Lock(shared, key)); });
+    sim::sleep(100ms);
+
+    mcl::Lock lock(shared, "key");
+    EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(event_loop::acquire(lock).get()); }),
+              std::min(2 * timeout, 50ms));
+    sim::sleep(600ms);  // A recent response lets the other threads retry on the open connection.
+    EXPECT_EQ(event_loop::release(lock).get(), mcl::Release::released);
+  }
+}
+
 INSTANTIATE_TEST_SUITE_P(BestEffort, ConnectTimeout, testing::Bool());
+
+TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
+  sim::Server server;
+  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.connect_timeout = 100ms}), "key");
+  lock.lock();
+  for (const sim::Time outage : {3000ms, 3500ms}) {
+    sim::sleep(2s);
+    server.host().drops_syns = true;
+    server.restart();
+    sim::sleep(outage);
+    server.host().drops_syns = false;
+    sim::sleep(250ms);
+    EXPECT_NE(server.get("memcachedlock:key"), "");
+  }
+}
 
 }  // namespace
 }  // namespace connect_timeout_test

@@ -31,6 +31,7 @@ struct Failure : std::runtime_error {
   /// Whether the first request on a connection timed out, which may mean that the server speaks
   /// another protocol.
   bool did_first_request_time_out = false;
+  bool did_tls_handshake_time_out = false;
 };
 
 inline constexpr const char* connection_closed_message =

@@ -127,9 +127,11 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
   }
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;
-  throw Failure(failure.kind,
-                "no response to the TLS handshake in time; check that memcached is not hung, and "
-                "that it is running with -Z");
+  Failure timeout(failure.kind,
+                  "no response to the TLS handshake in time; check that memcached is not hung, and "
+                  "that it is running with -Z");
+  timeout.did_tls_handshake_time_out = true;
+  throw Failure(timeout);
 }
 
 void RawSocket::send(std::string_view text, Clock::time_point deadline) {
