@@ -295,32 +295,6 @@ TEST_F(Tls, KeepsToTheTimeLimits) {
   EXPECT_TRUE(until_answered([&] { return held.extend(); }));
 }
 
-TEST_F(Tls, AHolderDoesNotFloodAStalledServerWithHandshakes) {
-  std::atomic<int> handshakes = 0;
-  FaultProxy proxy(server.port());
-  mcl::TlsOptions tls = certificates.of_client();
-  tls.server_name = "127.0.0.1";
-  options.tls = tls;
-  options.connect_timeout = 200ms;
-  options.operation_timeout = 1min;
-  const std::string port = proxy.address().substr(proxy.address().find(':'));
-  mcl::Lock held(mcl::MemcachedClient("localhost" + port, options), "held", lasting);
-  until_answered([&] { held.lock(); });
-
-  server.pause();
-  const auto stalled_at = std::chrono::steady_clock::now();
-  proxy.follow([&](const std::string& request) {
-    constexpr std::string_view client_hello = "\x16\x03\x01";
-    if (request.starts_with(client_hello)) ++handshakes;
-    return std::string();
-  });
-  EXPECT_TRUE(eventually([&] { return handshakes >= 9; }));
-  EXPECT_GT(std::chrono::steady_clock::now() - stalled_at, 5500ms);
-
-  server.resume();
-  EXPECT_TRUE(until_answered([&] { return held.extend(); }));
-}
-
 TEST_F(Tls, UnlockFreesTheKeyThoughTheProcessEndsAtOnce) {
   const auto shared = client();
   warm_up(shared);

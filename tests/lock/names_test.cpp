@@ -9,16 +9,21 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <cerrno>
 #include <cstdlib>
 #include <fstream>
 #include <functional>
+#include <memory>
 #include <stdexcept>
 #include <string>
+#include <thread>
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
 #include "support/child.hpp"
+#include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
@@ -214,6 +219,50 @@ TEST(Names, ThatAreLookedUpDuringAForkCostTheChildNoDescriptor) {
     if (!eventually([&] { return recv(dns, &query, 1, MSG_DONTWAIT) == 1; })) return "not asked";
     const pid_t child = in_child([&] { return keeps_descriptors_below(dns + 32); });
     return ended_well(child) ? "" : "a descriptor of the child was closed";
+  });
+}
+
+TEST(Names, AHolderPacesTlsHandshakesOnlyWithTheServerThatItWatches) {
+  with_names([](const Names& names) -> std::string {
+    const Certificates certificates;
+    certificates.issue("server", "DNS:" + name);
+    LocalServer server(certificates.arguments());
+    std::atomic<int> handshakes = 0;
+    auto proxy = std::make_unique<FaultProxy>(server.port(), port);
+    const auto are_handshakes_paced = [&] {
+      const auto began = std::chrono::steady_clock::now();
+      handshakes = 0;
+      proxy->follow([&](const std::string& request) {
+        constexpr std::string_view client_hello = "\x16\x03\x01";
+        if (request.starts_with(client_hello)) ++handshakes;
+        return std::string();
+      });
+      if (!eventually([&] { return handshakes >= 9; })) throw std::runtime_error("no retries");
+      return std::chrono::steady_clock::now() - began > 5500ms;
+    };
+
+    mcl::ClientOptions options{.restart_window = 0s, .tls = certificates.of_client()};
+    options.connect_timeout = 200ms;
+    options.operation_timeout = patience;
+    mcl::Lock held(mcl::MemcachedClient(name, options), "held", {.timeout = 1h});
+    until_answered([&] { held.lock(); });
+    const auto stall = [&] {
+      server.resume();
+      std::this_thread::sleep_for(1s);  // The holder begins to watch the server.
+      server.pause();
+      return are_handshakes_paced();
+    };
+    if (!eventually(stall)) return "the stalled server is flooded";
+
+    names.lead_to({"10.0.0.1", "127.0.0.1"});  // The first address has no route.
+    if (!eventually(std::not_fn(are_handshakes_paced))) return "a new address is tried late";
+
+    names.lead_to({"127.0.0.1"});
+    proxy.reset();  // Closes all connections, as a restart does.
+    proxy = std::make_unique<FaultProxy>(server.port(), port);
+    if (!eventually(std::not_fn(are_handshakes_paced))) return "a new server is tried late";
+    server.resume();
+    return until_answered([&] { return held.extend(); }) ? "" : "the lock is lost";
   });
 }
 
