@@ -42,6 +42,7 @@ TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
     fail(why);
     EXPECT_TRUE(breaker.skips(CallerKind::fail_open));
     EXPECT_EQ(breaker.skips(CallerKind::quorum), why == State::silent);
+    EXPECT_EQ(breaker.skips(CallerKind::spare), why != State::slow);
     EXPECT_FALSE(breaker.skips(CallerKind::fail_closed) || breaker.skips(CallerKind::probe));
   }
   EXPECT_TRUE(breaker.cause()->what.ends_with("the cause"));

@@ -243,6 +243,22 @@ TEST_P(LaggingServer, ThatRejectsConnectionsIsNotTriedForEveryLock) {
   sick.stop();
 }
 
+TEST_P(LaggingServer, ThatStallsRepeatedlyStillStoresTheThirdReplica) {
+  const std::jthread stalling([&](const std::stop_token& stop) {
+    for (; !stop.stop_requested(); sim::sleep(2300ms)) sick.pause(1600ms);
+  });
+  mcl::MajorityLock early(client, "key", {.timeout = 8s, .mode = mcl::Mode::shared});
+  mcl::MajorityLock late(client, "key", {.timeout = 8s, .mode = mcl::Mode::shared});
+  early.lock();
+  for (const sim::Time began = sim::now(); sim::now() < began + 60s; sim::sleep(300ms)) {
+    EXPECT_TRUE(early.extend());
+    if (sim::now() > began + 30s) {
+      EXPECT_TRUE(late.owns_lock() ? late.extend() : late.try_lock());
+    }
+  }
+  EXPECT_EQ(std::ranges::count(sick.get(item(GetParam())), '@'), 2);
+}
+
 TEST_P(LaggingServer, CausesAWarningOnlyIfItKeepsFailing) {
   for (int hiccup = 0; hiccup < 5; ++hiccup) {
     sick.pause(4s);

@@ -22,7 +22,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 CallerKind ReplicaCall::caller() const noexcept {
-  return is_spare ? CallerKind::fail_open : replica->spec().caller();
+  return is_spare ? CallerKind::spare : replica->spec().caller();
 }
 
 SingleLease::SingleLease(Granted&& granted)

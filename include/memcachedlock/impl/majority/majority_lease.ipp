@@ -58,7 +58,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   std::optional<NextStep> step(bool /*cancelled*/) override {
     const EventBuffer buffer;
     // While the server is failing, one probe tests it on behalf of all repairs.
-    const ProbingScope scope(spec_->cluster, CallerKind::fail_open);
+    const ProbingScope scope(spec_->cluster, CallerKind::spare);
     try {
       if (!lease_->is_held()) return give_up();
       if (!is_replica_held(replica_)) {

@@ -25,6 +25,7 @@ namespace memcachedlock::detail {
 enum class CallerKind {
   fail_closed,  ///< Needs the server, and never skips it.
   quorum,       ///< Skips the server only if it is unresponsive, as majority locks do.
+  spare,        ///< Wants the third replica of a majority lock, and skips a server that is failing.
   fail_open,    ///< Can run unlocked, and skips the server unless the breaker is closed.
   probe         ///< Checks for recovery on behalf of the callers that skip the server.
 };
@@ -37,8 +38,8 @@ class CircuitBreaker {
  public:
   enum class State {
     closed,    ///< All callers send requests to the server.
-    silent,    ///< A request timed out. Fail-open and quorum callers skip the server.
-    refusing,  ///< A request failed fast. Fail-open callers skip it.
+    silent,    ///< A request timed out. Fail-open, spare and quorum callers skip it.
+    refusing,  ///< A request failed fast. Fail-open and spare callers skip it.
     slow,      ///< Calls wait behind slow responses. Fail-open callers skip the server.
     half_open  ///< The server seems to have recovered, but fail-open callers still skip it.
   };

@@ -18,8 +18,18 @@ void CircuitBreaker::close_all(const std::string& server) {
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
-  return caller == CallerKind::fail_open ? is_open()
-                                         : caller == CallerKind::quorum && is_open_after_timeout();
+  switch (caller) {
+    case CallerKind::fail_open:
+      return is_open();
+    case CallerKind::spare:
+      return is_open_after_timeout() || state(Clock::now()) == State::refusing;
+    case CallerKind::quorum:
+      return is_open_after_timeout();
+    case CallerKind::fail_closed:
+    case CallerKind::probe:
+      break;
+  }
+  return false;
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {
