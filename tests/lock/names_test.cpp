@@ -222,6 +222,14 @@ TEST(Names, ThatAreLookedUpDuringAForkCostTheChildNoDescriptor) {
   });
 }
 
+/// Repeats a measurement that a loaded machine can distort.
+bool succeeds_in_five_tries(const std::function<bool()>& measure) {
+  for (int tries = 0; tries < 5; ++tries) {
+    if (measure()) return true;
+  }
+  return false;
+}
+
 TEST(Names, AHolderPacesTlsHandshakesOnlyWithTheServerThatItWatches) {
   with_names([](const Names& names) -> std::string {
     const Certificates certificates;
@@ -252,15 +260,17 @@ TEST(Names, AHolderPacesTlsHandshakesOnlyWithTheServerThatItWatches) {
       server.pause();
       return are_handshakes_paced();
     };
-    if (!eventually(stall)) return "the stalled server is flooded";
+    if (!succeeds_in_five_tries(stall)) return "the stalled server is flooded";
 
     names.lead_to({"10.0.0.1", "127.0.0.1"});  // The first address has no route.
-    if (!eventually(std::not_fn(are_handshakes_paced))) return "a new address is tried late";
+    if (!succeeds_in_five_tries(std::not_fn(are_handshakes_paced)))
+      return "a new address is tried late";
 
     names.lead_to({"127.0.0.1"});
     proxy.reset();  // Closes all connections, as a restart does.
     proxy = std::make_unique<FaultProxy>(server.port(), port);
-    if (!eventually(std::not_fn(are_handshakes_paced))) return "a new server is tried late";
+    if (!succeeds_in_five_tries(std::not_fn(are_handshakes_paced)))
+      return "a new server is tried late";
     server.resume();
     return until_answered([&] { return held.extend(); }) ? "" : "the lock is lost";
   });

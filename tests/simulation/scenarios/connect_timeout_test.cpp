@@ -93,10 +93,9 @@ TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
   lock.lock();
   for (const sim::Time outage : {3000ms, 3500ms}) {
     sim::sleep(2s);
-    server.host().drops_syns = true;
-    server.restart();
+    server.power_off();
     sim::sleep(outage);
-    server.host().drops_syns = false;
+    server.start();
     sim::sleep(250ms);
     EXPECT_NE(server.get("memcachedlock:key"), "");
   }

@@ -38,6 +38,17 @@ TEST_F(Names, NeedNoDefaultPort) {
   }
 }
 
+TEST_F(Names, ThatGainAnAddressCauseNoExtraProbes) {
+  sim::set_name(name, {second.ip()});
+  mcl::Lock held = new_lock();
+  held.lock();
+  sim::sleep(1s);
+  sim::set_name(name, {first.ip(), second.ip()});
+  const long before = second.counted({"cmd_get"});
+  sim::sleep(10s);
+  EXPECT_LT(second.counted({"cmd_get"}) - before, 30);
+}
+
 // Fault: a name leads to another server, but a running client keeps its connections to the old one.
 // Promise: it keeps its lock, and new clients are refused.
 TEST_F(Names, ThatLeadToANewServerAreWatchedByClientsThatRun) {
