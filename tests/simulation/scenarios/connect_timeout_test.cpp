@@ -87,6 +87,23 @@ TEST_P(ConnectTimeout, OfOtherThreadsDoesNotDelayAnEventLoop) {
 
 INSTANTIATE_TEST_SUITE_P(BestEffort, ConnectTimeout, testing::Bool());
 
+TEST(ShortenedTimeout, OfABackgroundRequestDoesNotStopThePoolFromGrowing) {
+  sim::Server server;
+  const mcl::MemcachedClient client(server.address(),
+                                    {.connect_timeout = 5s, .operation_timeout = 5s});
+  mcl::Lock held(client, "held", {.timeout = 60s});
+  held.lock();
+  server.host().lag = 1200ms;  // The restart watch waits only 1 s for a response.
+  sim::sleep(2500ms);
+
+  sim::this_host().most_connections = 0;
+  std::vector<std::jthread> threads;
+  for (const char* const key : {"a", "b", "c", "d", "e", "f", "g", "h"})
+    threads.emplace_back([&client, key] { EXPECT_NO_THROW(lock_once(mcl::Lock(client, key))); });
+  sim::sleep(100ms);
+  EXPECT_GE(sim::this_host().most_connections, 8U);
+}
+
 TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
   sim::Server server;
   mcl::Lock lock(mcl::MemcachedClient(server.address(), {.connect_timeout = 100ms}), "key");
