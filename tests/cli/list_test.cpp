@@ -67,8 +67,32 @@ TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
   expect_listed_once();
   (void)server.ask("delete " + item);
   expect_listed_once();
+
+  server.pause();
+  const auto began = std::chrono::steady_clock::now();
+  EXPECT_EQ(mcl::list_locks(client, mcl::parse_servers(second.address()).front(), 3s).size(), 1U);
+  EXPECT_LT(std::chrono::steady_clock::now() - began, client.options().operation_timeout);
   server.stop();
   expect_listed_once();
+}
+
+TEST_F(Cli, ListDoesNotMistakeTheDigestOfAReplicaForAKey) {
+  const LocalServer second;
+  const std::string all = server.address() + "," + second.address();
+  const auto client = patient_client(all);
+  const std::string text(235, 'k');  // fits into an item name, but not with a replica's `^1^`
+  mcl::Lock lock(client, text, {.timeout = 1h});
+  lock.lock();
+  const mcl::Key key("memcachedlock:", "", text);
+  const std::string record = server.get(key.item()) + second.get(key.item());
+  const std::string store_replica = "set " + key.copy("memcachedlock:", 1).item() + " 0 0 " +
+                                    std::to_string(record.size()) + "\r\n" + record;
+  (void)server.ask(store_replica);
+  (void)second.ask(store_replica);
+
+  const Json locks = Json::parse(run_at(all, {"list", "--json"}).output);
+  ASSERT_EQ(locks.size(), 1U);
+  EXPECT_EQ(locks[0]["key"], text);
 }
 
 // Promise: `inspect` and `break` accept what `list` shows. The item of a key with a blank, an

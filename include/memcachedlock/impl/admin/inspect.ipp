@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <exception>
-#include <iterator>
 #include <optional>
 #include <set>
 #include <span>
@@ -286,14 +285,15 @@ std::optional<Key> key_of_second_replica(const std::string& prefix, std::string_
 
 /// Reads the keys' replicas of the given rank from `server`, and returns those that are held.
 std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Server& server,
-                                   const std::vector<Key>& keys, int rank) {
+                                   const std::vector<Key>& keys, int rank,
+                                   milliseconds limit = detail::Server::no_limit) {
   const std::string& prefix = cluster.options().prefix;
   std::vector<LockStatus> locks;
   detail::for_each_chunk(
       keys, detail::Server::max_locks_per_request, [&](std::span<const Key> chunk) {
         std::vector<Key> replicas;
         for (const Key& key : chunk) replicas.push_back(key.copy(prefix, rank));
-        const auto snapshots = server.read_all(replicas);
+        const auto snapshots = server.read_all(replicas, limit);
         for (std::size_t index = 0; index < chunk.size(); ++index) {
           auto status = status_of(server, chunk[index], prefix, snapshots[index]);
           if (!status) continue;
@@ -306,10 +306,12 @@ std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Serve
 
 /// Removes the keys that their first server lists, so that no majority lock is listed twice.
 /// REQUIRES: the keys have the same second server, which implies that they have the same first one.
-void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector<Key>& keys) try {
+void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector<Key>& keys,
+                                     milliseconds limit) try {
   if (keys.empty()) return;
   std::set<std::string> held_items;
-  for (const LockStatus& status : read_locks(cluster, cluster.server_of(keys.front()), keys, 0))
+  for (const LockStatus& status :
+       read_locks(cluster, cluster.server_of(keys.front()), keys, 0, limit))
     held_items.insert(status.item);
   std::erase_if(keys, [&](const Key& key) { return held_items.contains(key.item()); });
 } catch (const Error&) {
@@ -360,10 +362,14 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     if (key && cluster.server_of(key->copy(prefix, 1)).address() == address)
       majority_keys.push_back(*std::move(key));
   }
-  erase_keys_held_at_first_server(cluster, majority_keys);
+  erase_keys_held_at_first_server(cluster, majority_keys, limit);
   detail::Server& server = cluster.server_at(address);
   std::vector<LockStatus> locks = read_locks(cluster, server, keys, 0);
-  std::ranges::move(read_locks(cluster, server, majority_keys, 1), std::back_inserter(locks));
+  for (LockStatus& status : read_locks(cluster, server, majority_keys, 1)) {
+    // The name of a long key's replica is a digest, from which the key cannot be recovered.
+    const bool is_key_unknown = detail::is_digest(status.key) && status.item.ends_with(status.key);
+    if (!is_key_unknown) locks.push_back(std::move(status));
+  }
   std::ranges::sort(locks, {}, &LockStatus::key);
   return locks;
 }
