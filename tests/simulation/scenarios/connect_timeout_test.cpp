@@ -37,6 +37,20 @@ TEST_P(ConnectTimeout, IsRetriedOnAnOpenConnection) {
   EXPECT_EQ(failures, 0);
 }
 
+TEST_P(ConnectTimeout, IsRetriedJustAfterTheRetryOfAnotherThread) {
+  server.host().lag = 100ms;
+  // The first call occupies the open connection, so the next two connect. The last one shows that
+  // the server still responds.
+  std::vector<std::jthread> threads;
+  for (const auto start : {0ms, 10ms, 190ms, 700ms}) {
+    threads.emplace_back([this, start] {
+      sim::sleep(start);
+      EXPECT_TRUE(
+          can_lock(std::to_string(start.count()), {.restart_guard = mcl::RestartGuard::off}));
+    });
+  }
+}
+
 TEST_P(ConnectTimeout, OfTheRestartWatchLeavesTheHolderItsConnection) {
   mcl::Lock lock(client, "key");
   lock.lock();
@@ -87,6 +101,15 @@ TEST_P(ConnectTimeout, OfOtherThreadsDoesNotDelayAnEventLoop) {
 
 INSTANTIATE_TEST_SUITE_P(BestEffort, ConnectTimeout, testing::Bool());
 
+void expect_pool_to_grow(const mcl::MemcachedClient& client) {
+  sim::this_host().most_connections = 0;
+  std::vector<std::jthread> threads;
+  for (const char* const key : {"a", "b", "c", "d", "e", "f", "g", "h"})
+    threads.emplace_back([&client, key] { EXPECT_NO_THROW(lock_once(mcl::Lock(client, key))); });
+  sim::sleep(100ms);
+  EXPECT_GE(sim::this_host().most_connections, 8U);
+}
+
 TEST(ShortenedTimeout, OfABackgroundRequestDoesNotStopThePoolFromGrowing) {
   sim::Server server;
   const mcl::MemcachedClient client(server.address(),
@@ -95,13 +118,23 @@ TEST(ShortenedTimeout, OfABackgroundRequestDoesNotStopThePoolFromGrowing) {
   held.lock();
   server.host().lag = 1200ms;  // The restart watch waits only 1 s for a response.
   sim::sleep(2500ms);
+  expect_pool_to_grow(client);
+}
 
-  sim::this_host().most_connections = 0;
-  std::vector<std::jthread> threads;
-  for (const char* const key : {"a", "b", "c", "d", "e", "f", "g", "h"})
-    threads.emplace_back([&client, key] { EXPECT_NO_THROW(lock_once(mcl::Lock(client, key))); });
-  sim::sleep(100ms);
-  EXPECT_GE(sim::this_host().most_connections, 8U);
+TEST(ShortenedTimeout, AfterASlowConnectDoesNotStopThePoolFromGrowing) {
+  // The threads must arrive just after a probe of the restart watch has failed.
+  for (int extensions = 2; extensions < 6; ++extensions) {
+    sim::Server server;
+    const sim::Process process([&] {
+      const mcl::MemcachedClient client(server.address(),
+                                        {.connect_timeout = 2s, .operation_timeout = 5s});
+      mcl::Lock held(client, "held", {.timeout = 60s});
+      held.lock();
+      server.host().lag = 1100ms;  // A connect and the probe's wait add up to more than 2 s.
+      for (int count = 0; count < extensions; ++count) EXPECT_TRUE(held.extend());
+      expect_pool_to_grow(client);
+    });
+  }
 }
 
 TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
