@@ -57,6 +57,29 @@ class LaggingServer : public testing::TestWithParam<std::size_t> {
     sick.host().lag = lag;
     sim::sleep(17s);
   }
+  /// Acquires the lock at the sick server and one other.
+  void lock_at_two_servers(mcl::MajorityLock& lock) {
+    set_reachable(at_rank(other_rank(1)), false);
+    lock.lock();
+    set_reachable(at_rank(other_rank(1)), true);
+  }
+  static void set_reachable(sim::Server& server, bool is_reachable) {
+    server.lets_pass = [is_reachable](const sim::Host&) { return is_reachable; };
+  }
+  /// Returns just after the sick server has recovered, while its circuit breaker is still open.
+  void reject_connections_briefly() {
+    set_reachable(sick, false);
+    mcl::MajorityLock neighbor(client, neighbor_key(), {.renew = true});
+    neighbor.lock();
+    sim::sleep(2s);
+    set_reachable(sick, true);
+  }
+  /// Returns another key with the same servers as "key".
+  [[nodiscard]] std::string neighbor_key() const {
+    std::string neighbor = "k";
+    while (client.server_of(neighbor) != client.server_of("key")) neighbor += 'k';
+    return neighbor;
+  }
   [[nodiscard]] bool uses_first_two_servers() {
     mcl::MajorityLock lock(client, "key");
     lock.lock();
@@ -98,9 +121,7 @@ TEST_P(LaggingServer, IsLeftOutDuringAndJustAfterAStall) {
   sick.pause(500ms);
   const std::jthread stalled([&] { (void)uses_first_two_servers(); });
   sim::sleep(20ms);
-  std::string neighbor = "k";
-  while (client.server_of(neighbor) != client.server_of("key")) neighbor += 'k';
-  EXPECT_LT(sim::time_of([&] { lock_once(mcl::MajorityLock(client, neighbor)); }), 10ms);
+  EXPECT_LT(sim::time_of([&] { lock_once(mcl::MajorityLock(client, neighbor_key())); }), 10ms);
   sim::sleep(4s);
   EXPECT_EQ(uses_first_two_servers(), GetParam() == 2);
   sim::sleep(2s);
@@ -111,10 +132,10 @@ TEST_P(LaggingServer, IsUsedByTheSameTryLockIfAnotherFails) {
   for (const std::size_t offset : {1U, 2U}) {
     slow_down(100ms);
     sim::Server& other = at_rank(other_rank(offset));
-    other.lets_pass = [](const sim::Host&) { return false; };
+    set_reachable(other, false);
     mcl::MajorityLock lock(client, "key");
     EXPECT_TRUE(lock.try_lock());
-    other.lets_pass = [](const sim::Host&) { return true; };
+    set_reachable(other, true);
   }
 }
 
@@ -190,17 +211,69 @@ TEST_P(LaggingServer, IsReleasedLast) {
   EXPECT_FALSE(is_locked_at(GetParam()));
 }
 
-TEST_P(LaggingServer, IsReleasedInTheUsualOrderIfTheQuorumNeedsIt) {
-  at_rank(0).lets_pass = [](const sim::Host&) { return false; };
+TEST_P(LaggingServer, IsReleasedLastEvenIfItIsPartOfTheQuorum) {
   mcl::MajorityLock lock(client, "key");
-  lock.lock();
-  at_rank(0).lets_pass = [](const sim::Host&) { return true; };
+  lock_at_two_servers(lock);
   slow_down(100ms);
-  const std::jthread checking([&] {
+  const std::jthread next([&] {
     sim::sleep(5ms);
-    EXPECT_EQ(is_locked_at(1), GetParam() == 2);
+    EXPECT_FALSE(is_locked_at(other_rank(2)));
   });
   EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
+TEST_P(LaggingServer, IsNotSkippedIfItIsPartOfTheQuorum) {
+  mcl::MajorityLock lock(client, "key");
+  lock_at_two_servers(lock);
+  sim::sleep(17s);
+  reject_connections_briefly();
+  EXPECT_TRUE(lock.extend());
+}
+
+TEST_P(LaggingServer, IsNotSkippedIfAnotherServerFails) {
+  mcl::MajorityLock lock(client, "key", {.renew = true});
+  lock.lock();
+  sim::sleep(1s);
+  reject_connections_briefly();
+  set_reachable(at_rank(other_rank(1)), false);
+  EXPECT_TRUE(lock.extend());
+
+  set_reachable(at_rank(other_rank(1)), true);
+  sim::sleep(17s);
+  reject_connections_briefly();
+  set_reachable(at_rank(other_rank(1)), false);
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
+TEST_P(LaggingServer, IsSkippedByASetWhoseOtherKeyDoesNotUseIt) {
+  sim::Server& next_server = at_rank(GetParam() + 1);
+  next_server.host().lag = 8ms;  // Batches of one rank are then sent in parallel.
+  std::string other_key = "k";
+  while (client.server_of(other_key).to_string() != next_server.address()) other_key += 'k';
+  mcl::LockSet set(client, {"key", other_key}, {.renew = true, .majority = true});
+  set.lock();
+  sim::sleep(1s);
+
+  int attempts = 0;
+  sick.lets_pass = [&](const sim::Host&) { return ++attempts == 0; };
+  for (int extension = 0; extension < 200; ++extension) EXPECT_TRUE(set.extend());
+  EXPECT_LT(attempts, 300);  // The probes account for up to 200.
+  sick.stop();
+}
+
+TEST_P(LaggingServer, DelaysTheAcquireOfARenewedLockByOneRoundTrip) {
+  lock_once(mcl::MajorityLock(client, "key", {.renew = true}));
+  sick.host().lag = 400ms;
+  mcl::MajorityLock lock(client, "key", {.timeout = 10s, .renew = true});
+  EXPECT_LT(sim::time_of([&] { lock.lock(); }), 450ms);
+}
+
+TEST_P(LaggingServer, ShortensALeaseWithoutRenewalOnlyAsTheFirstServer) {
+  lock_once(mcl::MajorityLock(client, "key"));
+  sick.pause(400ms);
+  mcl::MajorityLock lock(client, "key", {.timeout = 10s});
+  lock.lock();
+  EXPECT_GT(lock.remaining(), GetParam() == 0 ? 9500ms : 9900ms);
 }
 
 TEST_P(LaggingServer, LeavesOneWinnerAmongClientsThatDisagree) {

@@ -22,8 +22,8 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   // (CallerKind::quorum) instead.
   const bool must_reach_server =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
-  const ProbingScope breaker_scope(lock->cluster,
-                                   must_reach_server ? CallerKind::quorum : batch.front().caller());
+  const ProbingScope breaker_scope(
+      lock->cluster, must_reach_server ? CallerKind::quorum : caller_of(batch.front()));
   try {
     lock.throw_if_skipped();
   } catch (const std::exception&) {

@@ -78,9 +78,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   }
   /// Returns the expiry of the lease according to the responses received so far.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
-  /// Returns the latest round-trip time of the first server at which the key is held.
-  [[nodiscard]] virtual Clock::duration last_round_trip() const {
-    return lock_.server().round_trips().last();
+  /// Returns how much of a new lease the round trips of its acquire may have used up.
+  [[nodiscard]] virtual Clock::duration round_trip_allowance() const {
+    return 4 * lock_.server().round_trips().last();
   }
   /// Returns the time until which the key counts as held. This is normally valid_until(). It is
   /// later for a provisional lease, which can still be renewed after it has expired unless another

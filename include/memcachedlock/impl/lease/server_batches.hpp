@@ -5,11 +5,13 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <cassert>
 #include <memory>
 #include <optional>
 #include <span>
 #include <tuple>
+#include <utility>
 #include <vector>
 
 #include "../base/parallel.hpp"
@@ -24,11 +26,11 @@ namespace memcachedlock::detail {
 using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 
 /// An operation that makes one `Call` for each key at each server that holds it. Calls with the
-/// same server and rank (replica index) form a batch. Clients acquire a majority lock from rank 0
-/// upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then finds
-/// the other ranks already free. A spare replica comes last, so that its lagging server does not
-/// delay the quorum, although the caller still waits for it. Within a batch the calls stay in key
-/// order, which is the order in which all threads lock entry mutexes.
+/// same server, rank (replica index) and role form a batch. Clients acquire a majority lock from
+/// rank 0 upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then
+/// finds the other ranks already free. A lagging server comes last, because waiters leave it out
+/// and need only the other two, although the caller still waits for it. Within a batch the calls
+/// stay in key order, which is the order in which all threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
 template <class Call>
@@ -37,22 +39,23 @@ class ServerBatches {
   ServerBatches(const ServerBatches&) = delete;
   ServerBatches& operator=(const ServerBatches&) = delete;
 
-  /// Sends all remaining batches. Batches of the same rank are sent in parallel, so that a slow
-  /// server does not delay the others.
+  /// Sends all remaining batches. Batches of the same role and rank are sent in parallel, so that a
+  /// slow server does not delay the others.
   void run() noexcept {
     const NoCancellation no_cancellation;
     while (!unsent_calls_.empty()) {
-      const std::size_t rank = unsent_calls_.front().rank;
+      const auto has_next_batch_of_rank = [this, stage = stage_of(unsent_calls_.front())] {
+        return !unsent_calls_.empty() && stage_of(unsent_calls_.front()) == stage;
+      };
       const auto first_batch_of_rank = take_batch();
-      if (unsent_calls_.empty() || unsent_calls_.front().rank != rank) {
+      if (!has_next_batch_of_rank()) {
         send_batch(first_batch_of_rank);
         continue;
       }
       const auto calls_after_first_batch = unsent_calls_;
       try {
         std::vector batches{first_batch_of_rank};
-        while (!unsent_calls_.empty() && unsent_calls_.front().rank == rank)
-          batches.push_back(take_batch());
+        while (has_next_batch_of_rank()) batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
@@ -84,18 +87,17 @@ class ServerBatches {
       leases_[key_index] = leases[key_index];
       if (!leases[key_index] || leases[key_index]->is_inherited()) continue;
       Replicas replicas = replicas_of(*leases[key_index]);
-      const bool has_all = replicas.back() && std::ranges::all_of(replicas, is_replica_held);
-      const auto spare_rank = has_all ? lagging_rank(leases[key_index]->spec()) : std::nullopt;
+      const auto roles = roles_of(leases[key_index]->spec(), replicas);
       for (std::size_t rank = 0; rank < max_replicas; ++rank) {
         if (replicas[rank])
-          static_cast<ReplicaCall&>(call_storage_[call_count++]) = {
-              std::move(replicas[rank]), key_index, rank, rank == spare_rank};
+          static_cast<ReplicaCall&>(call_storage_[call_count++]) = {std::move(replicas[rank]),
+                                                                    key_index, rank, roles[rank]};
       }
     }
     calls_ = unsent_calls_ = std::span(call_storage_).first(call_count);
     std::ranges::sort(calls_, [](const Call& left, const Call& right) {
-      return std::tie(left.is_spare, right.rank, server_of(left).name(), left.key_index) <
-             std::tie(right.is_spare, left.rank, server_of(right).name(), right.key_index);
+      return std::tie(left.role, right.rank, server_of(left).name(), left.key_index) <
+             std::tie(right.role, left.rank, server_of(right).name(), right.key_index);
     });
   }
   ~ServerBatches() = default;
@@ -104,6 +106,17 @@ class ServerBatches {
   virtual void send(std::span<Call> batch) noexcept = 0;
 
   [[nodiscard]] std::span<Call> calls() noexcept { return calls_; }
+
+  /// A spare replica may skip its failing server only if the quorum does not need it, because that
+  /// server may have recovered just as another one failed.
+  [[nodiscard]] CallerKind caller_of(const Call& call) const noexcept {
+    const auto is_spare_or_done = [](const Call& other) {
+      return other.role == ReplicaRole::spare || other.has_succeeded();
+    };
+    const bool may_skip =
+        call.role == ReplicaRole::spare && std::ranges::all_of(calls_, is_spare_or_done);
+    return may_skip ? CallerKind::spare : call.replica->spec().caller();
+  }
 
   /// Calls `evaluate` with each lease and the calls of its replicas. REQUIRES: all batches were
   /// sent.
@@ -125,6 +138,19 @@ class ServerBatches {
     return std::ranges::any_of(
         leases, [](const auto& lease) { return lease && lease->spec().is_majority(); });
   }
+  static std::array<ReplicaRole, max_replicas> roles_of(const LockSpec& spec,
+                                                        const Replicas& replicas) {
+    std::array<ReplicaRole, max_replicas> roles{};
+    if (const auto rank = spec.is_majority() ? lagging_rank(spec) : std::nullopt) {
+      const bool has_all = std::ranges::all_of(replicas, is_replica_held);
+      roles[*rank] = has_all ? ReplicaRole::spare : ReplicaRole::lagging;
+    }
+    return roles;
+  }
+
+  static std::pair<ReplicaRole, std::size_t> stage_of(const Call& call) {
+    return {call.role, call.rank};
+  }
   static Server& server_of(const Call& call) { return call.replica->routed_lock().server(); }
 
   static Scheduler& scheduler_of(std::span<Call> batch) {
@@ -134,7 +160,7 @@ class ServerBatches {
   std::span<Call> take_batch() noexcept {
     const Call& first = unsent_calls_.front();
     const auto end = std::ranges::find_if(unsent_calls_, [&](const Call& call) {
-      return call.rank != first.rank || &server_of(call) != &server_of(first);
+      return stage_of(call) != stage_of(first) || &server_of(call) != &server_of(first);
     });
     const std::span batch(unsent_calls_.begin(), end);
     unsent_calls_ = unsent_calls_.subspan(batch.size());
@@ -148,7 +174,8 @@ class ServerBatches {
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
     std::optional<FailFastScope> scope;
     if (batch.size() > 1) scope.emplace(Clock::now());
-    const ProbingScope breaker_scope(batch.front().replica->spec().cluster, batch.front().caller());
+    const ProbingScope breaker_scope(batch.front().replica->spec().cluster,
+                                     caller_of(batch.front()));
     send(batch);
   }
 

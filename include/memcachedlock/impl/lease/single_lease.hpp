@@ -31,16 +31,20 @@ struct ReleaseOptions {
   bool warn_of_loss = false;
 };
 
+/// How an extension or a release treats a replica's server. Calls are sent in this order.
+enum class ReplicaRole {
+  ordinary,
+  lagging,  ///< The server lags behind the other two, but the quorum needs it.
+  spare     ///< The server lags, and the other two replicas are held.
+};
+
 /// The part of an extension or a release that concerns one key at one server. Only a majority lock
 /// has several of these per key.
 struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
   std::size_t key_index = 0;  ///< The index of the replica's KeyLease within the operation.
   std::size_t rank = 0;       ///< The replica's index in Replicas.
-  bool is_spare = false;      ///< The server is lagging, and the other two replicas are held.
-
-  /// Returns how much the call needs its server, which decides whether it skips a failing one.
-  [[nodiscard]] CallerKind caller() const noexcept;
+  ReplicaRole role = ReplicaRole::ordinary;
 };
 
 struct RenewalCall : ReplicaCall {
@@ -48,6 +52,8 @@ struct RenewalCall : ReplicaCall {
   bool was_renewed = false;
   /// If this is null and `was_renewed` is false, the replica is lost.
   std::exception_ptr error;
+
+  [[nodiscard]] bool has_succeeded() const noexcept { return was_renewed; }
 };
 
 struct ReleaseCall : ReplicaCall {
@@ -57,6 +63,8 @@ struct ReleaseCall : ReplicaCall {
   bool is_handed_off = false;            ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
   std::string error;  ///< The reason if the outcome is `unavailable`.
+
+  [[nodiscard]] bool has_succeeded() const noexcept { return outcome == Release::released; }
 };
 
 /// A key's lease at a single server. During a server list change, it has an entry at both the old

@@ -21,10 +21,6 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-CallerKind ReplicaCall::caller() const noexcept {
-  return is_spare ? CallerKind::spare : replica->spec().caller();
-}
-
 SingleLease::SingleLease(Granted&& granted)
     : KeyLease(granted.lock, granted.lease, granted.is_entry_reused),
       cohort_(granted.cohort),

@@ -27,7 +27,7 @@ std::chrono::milliseconds promised_length(const RenewalPolicy& policy) {
 bool lacks_guaranteed_lease(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds lease_length = promised_length(key.lease->renewal_policy());
-  const Clock::duration round_trip_allowance = 4 * key.lease->last_round_trip();
+  const Clock::duration round_trip_allowance = key.lease->round_trip_allowance();
   return lease_length - key.lease->remaining() >
          std::min<Clock::duration>(max_lease_shortfall(lease_length) + round_trip_allowance,
                                    lease_length / 2);

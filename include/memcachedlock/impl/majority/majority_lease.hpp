@@ -34,7 +34,7 @@ class MajorityLease final : public KeyLease {
   /// have at least one replica in common, and the later holder has the higher token for it.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] Clock::time_point valid_until() const override;
-  [[nodiscard]] Clock::duration last_round_trip() const override;
+  [[nodiscard]] Clock::duration round_trip_allowance() const override;
   void start_renewal() override;
   [[nodiscard]] Replicas begin_extension(ExtendReason reason) override;
   [[nodiscard]] Replicas begin_release() noexcept override;

@@ -136,11 +136,18 @@ Clock::time_point MajorityLease::valid_until() const {
   return until;
 }
 
-Clock::duration MajorityLease::last_round_trip() const {
+/// A renewed lease also allows for one round trip to a slow second server, because an extension
+/// would wait for that server again while the key is locked at the fast one. A lease without
+/// renewal is extended anyway, because its holder could not regain the time later.
+Clock::duration MajorityLease::round_trip_allowance() const {
+  std::optional<Clock::duration> allowance;
   for (const auto& replica : replicas()) {
-    if (replica) return replica->last_round_trip();
+    if (!replica) continue;
+    if (!allowance) allowance = replica->round_trip_allowance();
+    if (renewal_policy().has_auto_renewal())
+      allowance = std::max(*allowance, replica->routed_lock().server().round_trips().last());
   }
-  return {};
+  return allowance.value_or(Clock::duration{});
 }
 
 Replicas MajorityLease::replicas() const {
