@@ -97,8 +97,8 @@ struct LockStatus {
 
 /// Returns all locks on one server that have the client's ClientOptions::prefix, sorted by key.
 /// A majority lock is listed by its first server, or by its second if the first lacks it or fails.
-/// The second server cannot list a key of more than about 230 bytes, and its listing can wait for a
-/// hung first server until `limit` or the network timeout expires.
+/// The second server omits some long keys and keys with control characters, and its listing can
+/// wait for a hung first server until `limit` or the network timeout expires.
 ///
 /// This requires memcached 1.4.31 or later, without authentication. Before memcached 1.6.10, a lock
 /// that changes during the call may be missing from the result. `server` must be a node's own

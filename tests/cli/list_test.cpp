@@ -53,7 +53,7 @@ TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
   std::string key = "my job";
   while (client.server_of(key).to_string() != server.address()) key += 's';
   // Copy an ordinary lock's record, because a majority lock would wait for the restart guard.
-  mcl::Lock lock(client, key, {.timeout = 1h});
+  mcl::Lock lock(client, key, {.timeout = 1h, .restart_guard = unwatched});
   lock.lock();
   const std::string item = mcl::Key("memcachedlock:", "", key).item();
   const std::string record = server.get(item);
@@ -72,6 +72,12 @@ TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
   const auto began = std::chrono::steady_clock::now();
   EXPECT_EQ(mcl::list_locks(client, mcl::parse_servers(second.address()).front(), 3s).size(), 1U);
   EXPECT_LT(std::chrono::steady_clock::now() - began, client.options().operation_timeout);
+  server.resume();
+  (void)server.get(item);  // The server accepts the listing's abandoned connection first.
+  const long connections = server.counted({"total_connections"});
+  (void)mcl::inspect(client, key);
+  EXPECT_EQ(server.counted({"total_connections"}), connections + 1);  // that of counted() itself
+
   server.stop();
   expect_listed_once();
 }

@@ -309,9 +309,10 @@ std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Serve
 void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector<Key>& keys,
                                      milliseconds limit) try {
   if (keys.empty()) return;
+  // Use a separate connection, because a timeout would close the idle ones that locks need.
+  detail::Server first_server(cluster.server_of(keys.front()).address(), cluster.options());
   std::set<std::string> held_items;
-  for (const LockStatus& status :
-       read_locks(cluster, cluster.server_of(keys.front()), keys, 0, limit))
+  for (const LockStatus& status : read_locks(cluster, first_server, keys, 0, limit))
     held_items.insert(status.item);
   std::erase_if(keys, [&](const Key& key) { return held_items.contains(key.item()); });
 } catch (const Error&) {
@@ -366,7 +367,8 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   detail::Server& server = cluster.server_at(address);
   std::vector<LockStatus> locks = read_locks(cluster, server, keys, 0);
   for (LockStatus& status : read_locks(cluster, server, majority_keys, 1)) {
-    // The name of a long key's replica is a digest, from which the key cannot be recovered.
+    // A digest may be that of the replica's name instead of the key, and would then add a bogus
+    // row.
     const bool is_key_unknown = detail::is_digest(status.key) && status.item.ends_with(status.key);
     if (!is_key_unknown) locks.push_back(std::move(status));
   }
