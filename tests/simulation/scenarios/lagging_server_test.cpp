@@ -268,6 +268,17 @@ TEST_P(LaggingServer, DelaysTheAcquireOfARenewedLockByOneRoundTrip) {
   EXPECT_LT(sim::time_of([&] { lock.lock(); }), 450ms);
 }
 
+TEST_P(LaggingServer, DoesNotLoseAShortRenewedLeaseThatNeedsIt) {
+  lock_once(mcl::MajorityLock(client, "key", {.renew = true}));
+  at_rank(GetParam() == 2 ? 1 : 2).stop();
+  sick.host().lag = 250ms;
+  sim::sleep(sim::between(200ms, 1s));
+  mcl::MajorityLock lock(client, "key", {.timeout = 3s, .renew = true});
+  lock.lock();
+  sim::sleep(7s);
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
 TEST_P(LaggingServer, ShortensALeaseWithoutRenewalOnlyAsTheFirstServer) {
   lock_once(mcl::MajorityLock(client, "key"));
   sick.pause(400ms);

@@ -28,8 +28,8 @@ using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 /// An operation that makes one `Call` for each key at each server that holds it. Calls with the
 /// same server, rank (replica index) and role form a batch. Clients acquire a majority lock from
 /// rank 0 upward, so higher ranks are sent first: a waiter that gets rank 0 of a released lock then
-/// finds the other ranks already free. A lagging server comes last, because waiters leave it out
-/// and need only the other two, although the caller still waits for it. Within a batch the calls
+/// finds the other ranks already free. A lagging server comes last, so that waiters that avoid
+/// it can proceed on the other two. The caller still waits for it. Within a batch the calls
 /// stay in key order, which is the order in which all threads lock entry mutexes.
 ///
 /// Does not allocate for a single key. Not thread safe.
@@ -44,23 +44,23 @@ class ServerBatches {
   void run() noexcept {
     const NoCancellation no_cancellation;
     while (!unsent_calls_.empty()) {
-      const auto has_next_batch_of_rank = [this, stage = stage_of(unsent_calls_.front())] {
+      const auto has_next_batch_of_stage = [this, stage = stage_of(unsent_calls_.front())] {
         return !unsent_calls_.empty() && stage_of(unsent_calls_.front()) == stage;
       };
-      const auto first_batch_of_rank = take_batch();
-      if (!has_next_batch_of_rank()) {
-        send_batch(first_batch_of_rank);
+      const auto first_batch_of_stage = take_batch();
+      if (!has_next_batch_of_stage()) {
+        send_batch(first_batch_of_stage);
         continue;
       }
       const auto calls_after_first_batch = unsent_calls_;
       try {
-        std::vector batches{first_batch_of_rank};
-        while (has_next_batch_of_rank()) batches.push_back(take_batch());
+        std::vector batches{first_batch_of_stage};
+        while (has_next_batch_of_stage()) batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
         unsent_calls_ = calls_after_first_batch;
-        send_batch(first_batch_of_rank);
+        send_batch(first_batch_of_stage);
       }
     }
   }
@@ -107,8 +107,8 @@ class ServerBatches {
 
   [[nodiscard]] std::span<Call> calls() noexcept { return calls_; }
 
-  /// A spare replica may skip its failing server only if the quorum does not need it, because that
-  /// server may have recovered just as another one failed.
+  /// A spare replica may skip its failing server only if all other calls have succeeded, because
+  /// that server may have recovered just as another one failed.
   [[nodiscard]] CallerKind caller_of(const Call& call) const noexcept {
     const auto is_spare_or_done = [](const Call& other) {
       return other.role == ReplicaRole::spare || other.has_succeeded();
@@ -148,6 +148,7 @@ class ServerBatches {
     return roles;
   }
 
+  /// The batches of one stage may be sent in parallel.
   static std::pair<ReplicaRole, std::size_t> stage_of(const Call& call) {
     return {call.role, call.rank};
   }

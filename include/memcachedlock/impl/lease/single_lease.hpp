@@ -34,7 +34,7 @@ struct ReleaseOptions {
 /// How an extension or a release treats a replica's server. Calls are sent in this order.
 enum class ReplicaRole {
   ordinary,
-  lagging,  ///< The server lags behind the other two, but the quorum needs it.
+  lagging,  ///< The server lags behind the other two, and not all three replicas are held.
   spare     ///< The server lags, and the other two replicas are held.
 };
 

@@ -136,16 +136,19 @@ Clock::time_point MajorityLease::valid_until() const {
   return until;
 }
 
-/// A renewed lease also allows for one round trip to a slow second server, because an extension
-/// would wait for that server again while the key is locked at the fast one. A lease without
-/// renewal is extended anyway, because its holder could not regain the time later.
+/// With automatic renewal, the allowance covers one round trip to a slow second server, because an
+/// extension would wait for that server again while the key is locked at the fast one. The lease
+/// must be long in comparison, or a first renewal that has to connect could come too late.
 Clock::duration MajorityLease::round_trip_allowance() const {
+  const RenewalPolicy& policy = renewal_policy();
+  const Clock::duration max_slow_round_trip =
+      policy.has_auto_renewal() ? policy.length() / 20 : milliseconds(0);
   std::optional<Clock::duration> allowance;
   for (const auto& replica : replicas()) {
     if (!replica) continue;
     if (!allowance) allowance = replica->round_trip_allowance();
-    if (renewal_policy().has_auto_renewal())
-      allowance = std::max(*allowance, replica->routed_lock().server().round_trips().last());
+    const Clock::duration round_trip = replica->routed_lock().server().round_trips().last();
+    allowance = std::max(*allowance, std::min(round_trip, max_slow_round_trip));
   }
   return allowance.value_or(Clock::duration{});
 }
