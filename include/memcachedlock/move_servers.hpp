@@ -74,7 +74,8 @@ struct MoveOptions {
   std::optional<std::chrono::milliseconds> wait = {};
   /// Servers in the old list that have failed permanently (default: none). They must stay down or
   /// empty, which the library cannot verify. Their keys are unavailable until the change completes.
-  /// When you roll back a change, you may also name servers in the new list.
+  /// When you roll back a change, you may also name servers in the new list. Majority locks need
+  /// three servers, so replace a failed server instead of only removing it.
   std::vector<ServerAddress> gone = {};
   /// Optional callback, invoked before each step and about once per second during the `wait` step.
   /// It must not throw.
