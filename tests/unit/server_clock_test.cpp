@@ -4,6 +4,9 @@
 
 #include <gtest/gtest.h>
 
+#include <utility>
+#include <vector>
+
 namespace memcachedlock::detail {
 namespace {
 
@@ -53,6 +56,27 @@ TEST(ServerClocks, TheHighestOfTheLastReadingsCounts) {
   EXPECT_GT(clock.expiry(10s), before);
   clock.add(reading(long_ago, now - 10s));  // an answer that comes late
   EXPECT_GT(clock.expiry(10s), before);
+}
+
+/// Returns the server's estimated time after these readings, of which the last one is taken now.
+/// Each reading is a pair of our time and the server's, in seconds.
+std::int64_t estimate_after(const std::vector<std::pair<int, int>>& readings) {
+  ServerClock clock;
+  const auto start = Clock::now() - std::chrono::seconds(readings.back().first);
+  for (const auto& [ours, theirs] : readings)
+    clock.add(reading(long_ago + theirs, start + std::chrono::seconds(ours), 1'000 + theirs));
+  return clock.max_current_time() - long_ago;
+}
+
+TEST(ServerClocks, KeepTheirOffsetWhileTheServersClockStandsStill) {
+  EXPECT_GE(estimate_after({{0, 0}, {70, 10}, {140, 10}, {210, 10}, {9'000, 10}}), 9'002);
+  EXPECT_GE(estimate_after({{0, 0}, {70, 10}, {140, 80}, {210, 150}}), 212);
+  EXPECT_GE(estimate_after({{0, 0}, {9'000, 8'900}}), 9'002);
+}
+
+TEST(ServerClocks, FollowAClockThatHasFallenBehindPermanently) {
+  EXPECT_LE(estimate_after({{0, 0}, {3'600, 10}, {3'601, 11}}), 16);
+  EXPECT_LE(estimate_after({{0, 0}, {20'000, 19'980}, {40'000, 39'960}, {60'000, 59'940}}), 59'965);
 }
 
 TEST(ServerClocks, ARestartBeginsAnew) {

@@ -62,6 +62,35 @@ INSTANTIATE_TEST_SUITE_P(, WallClock, testing::Values(24h, -24h), [](const auto&
   return setting.param > 0h ? "SetForward" : "SetBack";
 });
 
+/// Lets a process lock once per second, calls `fault` in it, and later kills it while it holds the
+/// key. Returns how long the record then remains, which is what delays a client that does not wait.
+sim::Time lifetime_after_crash(const sim::Server& server, sim::Clock clock,
+                               const std::function<void()>& fault) {
+  const auto service = [&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.timeout = 10s});
+    for (int second = 0; second < 10; ++second, sim::sleep(1s)) {
+      if (second == 5) fault();
+      lock.lock();
+      (void)lock.release();
+    }
+    lock.lock();
+    sim::this_process::kill();
+  };
+  sim::Process(service, clock).join();
+  return sim::time_of([&] { sim::await([&] { return server.get("memcachedlock:key").empty(); }); });
+}
+
+TEST(ServersClock, ThatLostAnHourInAPausedMachineDoesNotProlongLeases) {
+  const sim::Server server;
+  const auto lose_an_hour = [] { sim::this_host().clock.boot += 1h; };
+  EXPECT_TRUE(sim::is_within(lifetime_after_crash(server, {}, lose_an_hour), 10s, 14'500ms));
+}
+
+TEST(ServersClock, ThatIsBehindTheClientsWallClockDoesNotProlongLeases) {
+  const sim::Server server;
+  EXPECT_TRUE(sim::is_within(lifetime_after_crash(server, {.wall = 8s}, [] {}), 10s, 14'500ms));
+}
+
 /// The options of a server whose clock shows this day.
 sim::ServerOptions started_on(std::chrono::sys_days day) {
   return {.clock = {.wall = day.time_since_epoch() - sim::Clock().since_1970()}};

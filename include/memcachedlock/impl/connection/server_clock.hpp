@@ -65,8 +65,8 @@ struct Lifetime {
 /// Computes absolute expiry times for one server. memcached adds a TTL to its own clock, which lags
 /// after a suspension, so an item with a TTL would expire early when that clock catches up.
 /// Absolute expiry times avoid this. A lagging clock can only report too early a time, so this
-/// class estimates the true server time from the reading that was furthest ahead in the last two
-/// minutes.
+/// class estimates the true server time from the reading that was furthest ahead, and lowers
+/// that estimate only once the server's clock has advanced again.
 ///
 /// Thread-safe.
 class ServerClock {
@@ -125,9 +125,6 @@ class ServerClock {
   const Source source_;
   ClockReading last_reading_ MCL_GUARDED_BY(atfork_mutex);
   Clock::time_point last_reading_sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
-  Offset previous_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
-  Offset current_window_max_offset_ MCL_GUARDED_BY(atfork_mutex){0};
-  Clock::time_point window_start_ MCL_GUARDED_BY(atfork_mutex){};
   // A thread that sees a new `next_reading_at_` also sees the new offset, which is written first.
   // The initial offset of zero is never used, because every connection reads the server's clock
   // before it computes an expiry.

@@ -14,6 +14,7 @@ using std::chrono::seconds;
 // How far the time that memcached reports can lag behind its true time: 1 s for rounding to whole
 // seconds, 1 s because memcached updates its clock once per second, and 0.1 s for a late timer.
 constexpr nanoseconds max_reading_lag = milliseconds(2'100);
+constexpr nanoseconds max_tick_interval = max_reading_lag - seconds(1);
 
 // If this host's wall clock is ahead of the server's first reading, the server's clock may have
 // stalled. The comparison allows for a skew of `max_clock_skew` between the hosts. A lead of
@@ -22,16 +23,46 @@ constexpr nanoseconds max_reading_lag = milliseconds(2'100);
 constexpr nanoseconds max_clock_skew = milliseconds(500);
 constexpr nanoseconds max_wall_clock_lead = seconds(10);
 
-// The server's clock is read again shortly after the first reading, and then at regular intervals.
-// All readings just after a suspension of the server may be too low, so the estimate is the highest
-// clock offset in the current and the previous window of `offset_window_length`.
-constexpr seconds delay_after_first_reading{1};
+// The server's clock is read again soon after the first reading and after one that is unexpectedly
+// low, and otherwise at regular intervals.
+constexpr seconds delay_after_doubtful_reading{1};
 constexpr seconds reading_interval{20};
-constexpr seconds offset_window_length{60};
 
 // The latest expiry time that the text protocol accepts (a signed 32-bit number). An expiry read
 // from a record must be capped at this value, because any program may have written the record.
 constexpr std::int64_t max_absolute_expiry = std::numeric_limits<std::int32_t>::max();
+
+nanoseconds offset_of(const ClockReading& reading) {
+  return seconds(reading.time) - reading.sent_at.time_since_epoch();
+}
+
+/// The first reading may be too low because the server was just suspended, and there is no earlier
+/// reading to compare it with. memcached's clock starts from its host's wall clock, so our own wall
+/// clock is used instead if it is slightly ahead of the reading.
+nanoseconds first_offset(const ClockReading& reading) {
+  const nanoseconds offset = offset_of(reading);
+  const auto now = Clock::now().time_since_epoch();
+  const nanoseconds wall_clock_offset = std::chrono::system_clock::now().time_since_epoch() - now +
+                                        seconds(1) + max_clock_skew - max_reading_lag;
+  const bool use_wall_clock =
+      wall_clock_offset > offset && wall_clock_offset < offset + max_wall_clock_lead;
+  return use_wall_clock ? wall_clock_offset : offset;
+}
+
+/// A low reading proves nothing, because a clock that has stood still later jumps forward, and
+/// would expire leases early (PROTOCOL.md, "Rules of leases").
+nanoseconds next_offset(nanoseconds offset, const ClockReading& previous,
+                        const ClockReading& reading) {
+  if (reading.time == previous.time) return offset;
+
+  const nanoseconds elapsed = reading.sent_at - previous.sent_at;
+  const nanoseconds max_drift = with_clock_drift(elapsed) - elapsed;
+  const nanoseconds after_drift = std::max(offset - max_drift, offset_of(previous));
+  // memcached has updated its clock since the previous reading, so the clock lags by at most
+  // `elapsed`. Any further difference is permanent, as after a pause of a virtual machine.
+  const nanoseconds upper_bound = offset_of(reading) + elapsed + max_drift - max_tick_interval;
+  return std::max(offset_of(reading), std::min(after_drift, upper_bound));
+}
 
 }  // namespace
 
@@ -60,40 +91,23 @@ std::uint64_t ClockReading::time_based_fencing_epoch() const noexcept {
 }
 
 bool ServerClock::add(const ClockReading& reading) {
-  const Offset offset = seconds(reading.time) - reading.sent_at.time_since_epoch();
   const std::int64_t server_start_time = reading.time - reading.uptime;
   const MutexLock lock(atfork_mutex);
   if (reading.sent_at <= last_reading_sent_at_) return false;
   const bool is_new_incarnation = last_reading_sent_at_ == Clock::time_point::min() ||
                                   server_start_time != last_reading_.time - last_reading_.uptime ||
                                   reading.pid != last_reading_.pid;
+  const Offset offset = is_new_incarnation
+                            ? first_offset(reading)
+                            : next_offset(server_clock_offset_.load(), last_reading_, reading);
+  server_clock_offset_.store(offset, std::memory_order_relaxed);
   last_reading_ = reading;
   last_reading_sent_at_ = reading.sent_at;
-  if (is_new_incarnation) {
-    // The first reading may be too low because the server was just suspended, and there is no
-    // earlier reading to compare it with. memcached's clock starts from its host's wall clock, so
-    // use our own wall clock instead if it is slightly ahead of the reading.
-    const auto now = Clock::now().time_since_epoch();
-    const Offset wall_clock_offset = std::chrono::system_clock::now().time_since_epoch() - now +
-                                     seconds(1) + max_clock_skew - max_reading_lag;
-    const bool use_wall_clock =
-        wall_clock_offset > offset && wall_clock_offset < offset + max_wall_clock_lead;
-    previous_window_max_offset_ = use_wall_clock ? wall_clock_offset : offset;
-    current_window_max_offset_ = offset;
-    window_start_ = reading.sent_at;
-  } else if (reading.sent_at < window_start_ + offset_window_length) {
-    current_window_max_offset_ = std::max(current_window_max_offset_, offset);
-  } else {
-    previous_window_max_offset_ = current_window_max_offset_;
-    current_window_max_offset_ = offset;
-    window_start_ = reading.sent_at;
-  }
-  const bool was_reading_due = is_new_incarnation || needs_reading(reading.sent_at);
-  server_clock_offset_.store(std::max(previous_window_max_offset_, current_window_max_offset_),
-                             std::memory_order_relaxed);
-  if (!was_reading_due) return false;
+
+  if (!is_new_incarnation && !needs_reading(reading.sent_at)) return false;
+  const bool is_doubtful = is_new_incarnation || offset - offset_of(reading) > max_tick_interval;
   next_reading_at_.store(
-      reading.sent_at + (is_new_incarnation ? delay_after_first_reading : reading_interval),
+      reading.sent_at + (is_doubtful ? delay_after_doubtful_reading : reading_interval),
       std::memory_order_release);
   return true;
 }
