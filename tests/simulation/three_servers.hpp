@@ -6,6 +6,7 @@
 #include <string>
 
 #include "scenario.hpp"
+#include "support/key_at.hpp"
 #include "support/recorder.hpp"
 
 /// The servers have been in use for longer than a restart guard, so they grant all locks at once.
@@ -23,8 +24,7 @@ class ThreeServers : public testing::Test {
 
   /// Returns a key that begins with `key`, and has this home server.
   [[nodiscard]] std::string key_at(const sim::Server& home, std::string key = "k") const {
-    while (client.server_of(key).to_string() != home.address()) key += 'k';
-    return key;
+    return ::key_at(client, home.address(), std::move(key));
   }
 
   /// Returns another process, which has the key by now and keeps it for `time`.

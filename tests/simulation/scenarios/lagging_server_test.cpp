@@ -4,6 +4,7 @@
 #include "event_loop.hpp"
 #include "scenario.hpp"
 #include "support/contains.hpp"
+#include "support/key_at.hpp"
 #include "support/lock_once.hpp"
 
 namespace lagging_server_test {
@@ -76,9 +77,7 @@ class LaggingServer : public testing::TestWithParam<std::size_t> {
   }
   /// Returns another key with the same servers as "key".
   [[nodiscard]] std::string neighbor_key() const {
-    std::string neighbor = "k";
-    while (client.server_of(neighbor) != client.server_of("key")) neighbor += 'k';
-    return neighbor;
+    return key_at(client, client.server_of("key").to_string());
   }
   [[nodiscard]] bool uses_first_two_servers() {
     mcl::MajorityLock lock(client, "key");
@@ -248,8 +247,7 @@ TEST_P(LaggingServer, IsNotSkippedIfAnotherServerFails) {
 TEST_P(LaggingServer, IsSkippedByASetWhoseOtherKeyDoesNotUseIt) {
   sim::Server& next_server = at_rank(GetParam() + 1);
   next_server.host().lag = 8ms;  // Batches of one rank are then sent in parallel.
-  std::string other_key = "k";
-  while (client.server_of(other_key).to_string() != next_server.address()) other_key += 'k';
+  const std::string other_key = key_at(client, next_server.address());
   mcl::LockSet set(client, {"key", other_key}, {.renew = true, .majority = true});
   set.lock();
   sim::sleep(1s);

@@ -367,8 +367,8 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   detail::Server& server = cluster.server_at(address);
   std::vector<LockStatus> locks = read_locks(cluster, server, keys, 0);
   for (LockStatus& status : read_locks(cluster, server, majority_keys, 1)) {
-    // A digest may be that of the replica's name instead of the key, and would then add a bogus
-    // row.
+    // A long key can have different digests on its first and second server. If the record does
+    // not reveal the key, omit the lock, because it could be listed twice under different names.
     const bool is_key_unknown = detail::is_digest(status.key) && status.item.ends_with(status.key);
     if (!is_key_unknown) locks.push_back(std::move(status));
   }

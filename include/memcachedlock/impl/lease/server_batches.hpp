@@ -110,11 +110,11 @@ class ServerBatches {
   /// A spare replica may skip its failing server only if all other calls have succeeded, because
   /// that server may have recovered just as another one failed.
   [[nodiscard]] CallerKind caller_of(const Call& call) const noexcept {
-    const auto is_spare_or_done = [](const Call& other) {
+    const auto is_spare_or_has_succeeded = [](const Call& other) {
       return other.role == ReplicaRole::spare || other.has_succeeded();
     };
     const bool may_skip =
-        call.role == ReplicaRole::spare && std::ranges::all_of(calls_, is_spare_or_done);
+        call.role == ReplicaRole::spare && std::ranges::all_of(calls_, is_spare_or_has_succeeded);
     return may_skip ? CallerKind::spare : call.replica->spec().caller();
   }
 
