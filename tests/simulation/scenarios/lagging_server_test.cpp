@@ -6,6 +6,7 @@
 #include "support/contains.hpp"
 #include "support/key_at.hpp"
 #include "support/lock_once.hpp"
+#include "support/message_of.hpp"
 
 namespace lagging_server_test {
 namespace {
@@ -13,11 +14,14 @@ namespace {
 using Client = mcl::MemcachedClient;
 
 struct QuorumWarnings final : mcl::Observer {
-  void on_event(const mcl::Event& /*event*/) override {}
+  void on_event(const mcl::Event& event) override {
+    if (event.kind == mcl::EventKind::lost) loss_detail = event.detail;
+  }
   void on_warning(mcl::WarningKind kind, std::string_view text) override {
     if (kind == mcl::WarningKind::degraded_quorum) texts.emplace_back(text);
   }
   std::vector<std::string> texts;
+  std::string loss_detail;
 };
 
 /// The list has five servers. The parameter is the rank that the sick one has for "key".
@@ -354,6 +358,23 @@ TEST_P(LaggingServer, CausesAWarningOnlyIfItKeepsFailing) {
   EXPECT_FALSE(contains(warnings->texts[0], "memcachedlock: "));
   sim::sleep(70s);
   EXPECT_EQ(warnings->texts.size(), 2U);
+}
+
+TEST_P(LaggingServer, DoesNotHideAnOrdinaryLockOnTheSameKey) {
+  slow_down(100ms);
+  const sim::Process ordinary(
+      [&] { mcl::with_lock(new_client(), "key", [] { sim::sleep(10s); })(); });
+  sim::sleep(3s);
+  const auto work = [](const mcl::Lease& lease) {
+    const std::stop_token lost = lease.lost();
+    sim::sleep(2s);
+    EXPECT_TRUE(lost.stop_requested());
+  };
+  const auto call = mcl::with_lock(client, "key", work, {.renew = true, .majority = true});
+  const std::string error =
+      GetParam() == 0 ? message_of<mcl::LeaseLost>(call) : message_of<mcl::SlotsDiffer>(call);
+  EXPECT_TRUE(contains(error, "must set the same LockOptions::majority"));
+  EXPECT_EQ(warnings->loss_detail.ends_with("LockOptions::majority"), GetParam() == 0);
 }
 
 INSTANTIATE_TEST_SUITE_P(Rank, LaggingServer, testing::Values(0, 1, 2));

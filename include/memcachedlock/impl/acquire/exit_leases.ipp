@@ -36,7 +36,7 @@ void let_lease_of_exiting_thread_expire(const LockSpec& wanted_lock,
   for (const auto& weak_lease : *leases) {
     const auto lease = weak_lease.lock();
     if (!lease || !lease->spec().is_same_lock(wanted_lock)) continue;
-    lease->self_wait.advice =
+    lease->known_loss_cause =
         "the exiting thread held the lock while another call needed it; release locks before exit";
     lease->limit_renewal(lease->valid_until());
   }

@@ -58,7 +58,7 @@ KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner),
 
 KeyAcquire::~KeyAcquire() {
   if (blocking_own_lease_ && blocking_own_lease_->is_held())
-    blocking_own_lease_->self_wait.advice = nullptr;
+    blocking_own_lease_->known_loss_cause = nullptr;
 }
 
 std::optional<NextStep> KeyAcquire::step(bool cancelled) {
@@ -276,7 +276,7 @@ void KeyAcquire::warn_of_self_wait() {
   if (both_are_readers && Clock::now() < started_at_ + std::chrono::seconds(1)) return;
   blocking_own_lease_ = own_lease;
   const char* const advice = self_wait_advice(*own_lease, spec());
-  own_lease->self_wait.advice = advice;
+  own_lease->known_loss_cause = advice;
   routed_lock().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}",
                      spec().key.text(), advice);
 }

@@ -78,7 +78,7 @@ void yield_outer_leases(const OwnerId& owner) {
         lease->is_held() && lease->renewal_policy().since() <= newest_exposed_acquired_at;
     if (is_needed_for_lock_order || !lease->renewal_policy().is_unexposed()) continue;
 
-    lease->self_wait.advice =
+    lease->known_loss_cause =
         "memcached was restarted or flushed, and an inner lock had to wait for the restart guard";
     give_up_if_unexposed(*lease);
   }

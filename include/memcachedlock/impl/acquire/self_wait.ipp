@@ -107,7 +107,7 @@ void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration wait
   for_each_other_own_lease(wanted_lock, [&](const auto& lease) {
     if (lease->renewal_policy().has_auto_renewal() || waited < lease->renewal_policy().length() / 2)
       return;
-    lease->self_wait.advice =
+    lease->known_loss_cause =
         "the thread was waiting for another lock during the lease; always lock keys in the same "
         "order, or lock them all in one call";
   });

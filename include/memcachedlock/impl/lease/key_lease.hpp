@@ -183,10 +183,10 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
             ///< release.
     };
     std::atomic<Holder> holder{Holder::acquiring_thread};
-    /// The text for loss_advice(). Set while the thread waits for a lock that it already holds, and
-    /// kept if the lease expires during that wait.
-    std::atomic<const char*> advice{nullptr};
   } self_wait;
+  /// If set, the text for loss_advice(). For example, it is set while the thread waits for a lock
+  /// that it already holds, and kept if the lease expires during that wait.
+  std::atomic<const char*> known_loss_cause{nullptr};
 
  protected:
   friend class Reservation;  // It moves the lease into and out of State::reserved.

@@ -100,6 +100,7 @@ void KeyLease::announce_loss() {
   if (!loss_signal_.fire()) return;
   const auto now = Clock::now();
   Event event{.kind = EventKind::lost, .duration = now - renewal_policy_.since()};
+  if (const char* const cause = known_loss_cause) event.detail = cause;
   if (has_reached_max_hold(now)) event.detail = max_hold_advice;
   notify(lock_, event);
 }
@@ -127,7 +128,7 @@ bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
 
 const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
-  if (const char* const advice = self_wait.advice) return advice;
+  if (const char* const advice = known_loss_cause) return advice;
   if (has_reached_max_hold(now)) return max_hold_advice;
 
   const milliseconds length = renewal_policy_.length();

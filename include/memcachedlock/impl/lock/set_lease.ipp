@@ -75,7 +75,7 @@ const char* SetLease::loss_advice() const noexcept {
     if (!key_with_lease.lease || key_with_lease.lease->is_inherited() ||
         !key_with_lease.lease->was_lost())
       continue;
-    if (lost_lease == nullptr || key_with_lease.lease->self_wait.advice != nullptr)
+    if (lost_lease == nullptr || key_with_lease.lease->known_loss_cause != nullptr)
       lost_lease = key_with_lease.lease.get();
   }
   return lost_lease != nullptr ? lost_lease->loss_advice() : short_lease_advice;

@@ -74,6 +74,13 @@ class MajorityLease::Repair final : public BackgroundOperation {
           spec_->cluster->coordination().prepare(replica_->routed_lock().server(), spec_->key,
                                                  spec_->options.timeout, RestartGuard::strict);
       if (admission.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
+    } catch (const SlotsDiffer&) {
+      // An ordinary lock uses only the first server, so our quorum does not exclude its holder.
+      lease_->known_loss_cause =
+          "another client holds the key with an ordinary lock; all users of a key must set the "
+          "same LockOptions::majority";
+      lease_->mark_lost();
+      return give_up();
     } catch (const std::exception&) {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
