@@ -40,5 +40,15 @@ TEST(LaggingReplica, IsTheOnlyServerThatIsFarBehind) {
   }
 }
 
+TEST(LaggingReplica, HasNotStalledMerelyBecauseItsFirstResponsesAreSlow) {
+  using memcachedlock::detail::Clock;
+  memcachedlock::detail::RoundTripTimes times;
+  for (const auto duration : {1000ms, 200ms, 60'000ms}) {
+    EXPECT_FALSE(times.has_stalled_recently());
+    times.record_response(Clock::now() - duration, /*is_foreground_thread=*/true);
+  }
+  EXPECT_TRUE(times.has_stalled_recently());
+}
+
 }  // namespace
 }  // namespace lagging_replica_test

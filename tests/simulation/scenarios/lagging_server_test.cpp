@@ -377,6 +377,27 @@ TEST_P(LaggingServer, DoesNotHideAnOrdinaryLockOnTheSameKey) {
   EXPECT_EQ(warnings->loss_detail.ends_with("LockOptions::majority"), GetParam() == 0);
 }
 
+TEST_P(LaggingServer, IsNotSeenByNewClientsAmongEquallyDistantServers) {
+  for (sim::Server& server : servers)
+    server.host().lag = std::array{12ms, 30ms, 60ms}.at(GetParam());
+  std::string order;
+  std::vector<sim::Process> jobs;
+  mcl::MajorityLock holder(client, "key", {.renew = true});
+  sim::sleep(17s);
+  holder.lock();
+  for (const char name : {'1', '2', '3', '4'}) {
+    jobs.emplace_back([&, name] {
+      mcl::MajorityLock lock(new_client(), "key", {.renew = true});
+      if (name == '1' || !lock.try_lock()) lock.lock();
+      order += name;
+    });
+    sim::sleep(3s);
+  }
+  holder.unlock();
+  jobs.clear();
+  EXPECT_EQ(order, "1234");
+}
+
 INSTANTIATE_TEST_SUITE_P(Rank, LaggingServer, testing::Values(0, 1, 2));
 
 }  // namespace

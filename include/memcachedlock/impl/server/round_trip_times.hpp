@@ -25,6 +25,8 @@ class RoundTripTimes {
   [[nodiscard]] Clock::duration typical() const noexcept {
     return std::min(last(), previous_duration_.load(relaxed));
   }
+  /// Whether there were enough responses for typical(), which is zero until then.
+  [[nodiscard]] bool is_measured() const noexcept { return typical() > Clock::duration::zero(); }
   /// When an application thread, or a thread that acquires for an event loop, last received a
   /// response.
   [[nodiscard]] const std::atomic<Clock::time_point>& last_response_at() const noexcept {
@@ -55,7 +57,8 @@ class RoundTripTimes {
     const auto waited =
         now - (silent_since == Clock::time_point{} ? began : std::min(began, silent_since));
     // A request takes up to four round trips if it has to connect.
-    if (waited > 4 * typical() + std::chrono::milliseconds(100)) last_stall_at_.store(now, relaxed);
+    if (is_measured() && waited > 4 * typical() + std::chrono::milliseconds(100))
+      last_stall_at_.store(now, relaxed);
     previous_duration_.store(last(), relaxed);
     last_duration_.store(now - began, relaxed);
     if (!is_foreground_thread) return;

@@ -18,12 +18,17 @@ struct ServerLag {
   /// Whether the server stalled within the last few seconds. It may stall again, or still store
   /// entries whose removal has failed.
   bool has_stalled = false;
+  /// Whether the typical round-trip time is known.
+  bool is_measured = true;
 };
 
 /// Returns the rank of a server that is much slower than both others or, failing that, of the only
 /// server that has stalled. A delay in the client affects all servers alike, and so selects none.
 [[nodiscard]] constexpr std::optional<std::size_t> choose_lagging_rank(
     const std::array<ServerLag, max_replicas>& lags) {
+  // Servers that were never measured would look infinitely fast next to the first one.
+  if (std::ranges::count(lags, true, &ServerLag::is_measured) < 2) return std::nullopt;
+
   // Clients that use different servers lose FIFO order, so ordinary jitter must not count.
   constexpr std::chrono::milliseconds tolerance{10};
   std::optional<std::size_t> stalled_rank;
@@ -42,8 +47,8 @@ struct ServerLag {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     Server& server = spec.cluster->membership().list->server_of(spec.key, rank);
     const RoundTripTimes& times = server.round_trips();
-    lags[rank] = {std::max(times.typical(), times.unresponsive_for()),
-                  times.has_stalled_recently()};
+    lags[rank] = {std::max(times.typical(), times.unresponsive_for()), times.has_stalled_recently(),
+                  times.is_measured()};
   }
   return choose_lagging_rank(lags);
 }
