@@ -62,6 +62,7 @@ struct LockStatus {
   /// once per process.
   std::vector<Participant> holders;
   /// The waiters, in queue order. Threads that are queued within a process appear as one waiter.
+  /// The waiters of a majority lock can be in several queues, which inspect() concatenates.
   std::vector<Participant> waiters;
   /// The lease duration (TTL).
   std::chrono::milliseconds timeout{0};
@@ -97,6 +98,7 @@ struct LockStatus {
 
 /// Returns all locks on one server that have the client's ClientOptions::prefix, sorted by key.
 /// A majority lock is listed by its first server, or by its second if the first lacks it or fails.
+/// Unlike inspect(), the listing omits waiters that avoid that server because it lags.
 /// The second server omits some long keys and keys with control characters, and its listing can
 /// wait for a hung first server until `limit` or the network timeout expires.
 ///

@@ -398,6 +398,30 @@ TEST_P(LaggingServer, IsNotSeenByNewClientsAmongEquallyDistantServers) {
   EXPECT_EQ(order, "1234");
 }
 
+TEST_P(LaggingServer, DoesNotHideWaitersFromInspect) {
+  mcl::MajorityLock holder(client, "key", {.renew = true});
+  holder.lock();
+  const sim::Process waiter([&] {
+    const Client own_client = new_client();
+    lock_once(mcl::MajorityLock(own_client, "first"));
+    sim::sleep(20s);
+    lock_once(mcl::MajorityLock(own_client, "key"));
+  });
+  slow_down(100ms);
+  sim::sleep(8s);
+  EXPECT_EQ(mcl::inspect(client, "key").value().waiters.size(), 1U);
+  holder.unlock();
+}
+
+TEST_P(LaggingServer, DoesNotMakeInspectShowTheHolderAsAWaiter) {
+  slow_down(100ms);
+  block(GetParam());
+  mcl::MajorityLock holder(client, "key", {.renew = true});
+  holder.lock();
+  sim::sleep(3s);
+  EXPECT_TRUE(mcl::inspect(client, "key").value().waiters.empty());
+}
+
 INSTANTIATE_TEST_SUITE_P(Rank, LaggingServer, testing::Values(0, 1, 2));
 
 }  // namespace

@@ -249,6 +249,22 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
   return std::nullopt;
 }
 
+bool has_process_of(const std::vector<Participant>& participants, const Participant& wanted) {
+  return std::ranges::any_of(participants, [&](const Participant& participant) {
+    return participant.host == wanted.host && participant.pid == wanted.pid;
+  });
+}
+
+/// Adds the waiters of another replica, where clients queue while they avoid a lagging server.
+void merge_waiters(LockStatus& status, const LockStatus& replica) {
+  for (const Participant& waiter : replica.waiters) {
+    const bool is_holder_awaiting_replica =
+        has_process_of(status.holders, waiter) && !has_process_of(replica.holders, waiter);
+    if (!is_holder_awaiting_replica && !has_process_of(status.waiters, waiter))
+      status.waiters.push_back(waiter);
+  }
+}
+
 /// Returns the status of the lock, which is normally that of its first held replica. For a
 /// MajorityLock, prefers a replica whose holder also holds a second one, because a process with
 /// only one replica has no majority and is still waiting.
@@ -273,7 +289,11 @@ std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const 
   } catch (const Unavailable&) {
     if (held_replicas.empty()) throw;
   }
-  return held_replicas.empty() ? std::nullopt : std::optional(held_replicas[holder_replica_index]);
+  if (held_replicas.empty()) return std::nullopt;
+
+  LockStatus status = held_replicas[holder_replica_index];
+  for (const LockStatus& replica : held_replicas) merge_waiters(status, replica);
+  return status;
 }
 
 /// Returns the key of the majority lock whose second replica has the given item name.
