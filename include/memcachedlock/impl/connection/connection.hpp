@@ -75,6 +75,9 @@ class Connection {
   [[nodiscard]] const std::string& peer() const noexcept { return peer_address_; }
   /// Returns libmemcached's TCP socket, or -1 if the socket is not known.
   int descriptor();
+  /// Throws if the server has closed this TCP connection while it was idle. Call it before a write
+  /// whose outcome would be in doubt if the request had to be retried.
+  void throw_if_closed();
   /// Makes the current request fail the next time that it would wait for data from the server. A
   /// response that has already arrived is still read. May be called by any thread.
   void abort_request() noexcept;
@@ -129,9 +132,8 @@ class Connection {
   /// makes sure that the relay forwards the commands.
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
-  /// Sends the writes, and then one `gets` if there are keys.
-  void send_writes_and_gets(std::span<const Write> batch, std::span<const std::string_view> keys);
-  void send_in_tls_records(std::span<const Write> batch, std::span<const std::string_view> keys);
+  void send_commands(Pipeline commands, std::span<const std::string_view> keys);
+  void send_in_tls_records(Pipeline commands, std::span<const std::string_view> keys);
   /// Sends one `gets` command for `keys`, of which there may be at most `max_keys`.
   void send_gets(std::span<const std::string_view> keys);
   /// Reads the response to send_gets(), and calls `on_item(name, value, cas)` for each item that
@@ -171,6 +173,7 @@ class Connection {
   bool needs_auth_;
   std::uint64_t incarnation_ = 0;
   std::vector<Write> write_buffer_;
+  std::vector<const Write*> command_buffer_;
   std::array<std::string_view, max_keys> key_buffer_;  // scratch space for the keys of one `gets`
   std::string metadata_text_;                          // the server metadata as last read
   std::shared_ptr<const ServerMetadata> metadata_;     // parsed from `metadata_text_`

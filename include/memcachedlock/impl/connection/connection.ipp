@@ -15,6 +15,7 @@
 
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
+#include <poll.h>
 
 #include <algorithm>
 #include <array>
@@ -74,8 +75,20 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   return has_endpoints(descriptor, local_port_of(handle), peer) ? descriptor : -1;
 }
 
-bool modifies_item(const Connection::Write& request) {
-  return request.command != Connection::Command::read;
+/// Returns the commands that `batch` needs. The result points into `buffer`.
+Pipeline pipeline_of(std::span<const Connection::Write> batch,
+                     std::vector<const Connection::Write*>& buffer) {
+  const auto add_writes = [&](bool follows_read) {
+    for (const Connection::Write& write : batch) {
+      if (write.command != Connection::Command::read && write.follows_read == follows_read)
+        buffer.push_back(&write);
+    }
+  };
+  buffer.clear();
+  add_writes(/*follows_read=*/false);
+  buffer.push_back(nullptr);
+  add_writes(/*follows_read=*/true);
+  return buffer;
 }
 
 /// Returns the distinct keys of the writes and `metadata_key`. The result points into `key_buffer`.
@@ -133,7 +146,8 @@ void Connection::write_and_read(std::span<const Write> batch, std::string_view m
   assert(snapshots.size() == batch.size());
   throw_if_aborted();
   const auto keys = keys_to_read(batch, metadata_key, key_buffer_);
-  tls_relay_ ? send_in_tls_records(batch, keys) : send_writes_and_gets(batch, keys);
+  const Pipeline commands = pipeline_of(batch, command_buffer_);
+  tls_relay_ ? send_in_tls_records(commands, keys) : send_commands(commands, keys);
 
   // Clear any partial results that an earlier, interrupted attempt has left in `snapshots`.
   for (Snapshot& snapshot : snapshots) {
@@ -167,15 +181,12 @@ Snapshot Connection::write_and_read(const Write& request, std::string_view metad
   return snapshot;
 }
 
-void Connection::send_writes_and_gets(std::span<const Write> batch,
-                                      std::span<const std::string_view> keys) {
+void Connection::send_commands(Pipeline commands, std::span<const std::string_view> keys) {
   // Cork the socket so that the writes and the `gets` leave in one TCP packet. Corking costs two
   // system calls, which is far cheaper than a second packet that wakes the server again.
-  const Cork cork(std::ranges::any_of(batch, modifies_item) ? descriptor() : -1);
-  for (const Write& request : batch) {
-    if (modifies_item(request)) write(request);
-  }
-  if (!keys.empty()) send_gets(keys);
+  const Cork cork(commands.size() > 1 ? descriptor() : -1);
+  for (const Write* const command : commands)
+    command != nullptr ? write(*command) : send_gets(keys);
 }
 
 /// Sends one write with `noreply`. Command::append_or_add and Command::remove_or_append each send
@@ -323,13 +334,11 @@ void Connection::remove(std::string_view key) {
 
 // TLS, which a TlsRelay adds between libmemcached and the server
 
-void Connection::send_in_tls_records(std::span<const Write> batch,
-                                     std::span<const std::string_view> keys) {
-  split_into_tls_records(
-      batch, keys, [&](std::span<const Write> part, std::size_t size, TlsRelay::Until until) {
-        const auto keys_for_part = until == TlsRelay::Until::responded ? keys : keys.first(0);
-        send(size, until, [&] { send_writes_and_gets(part, keys_for_part); });
-      });
+void Connection::send_in_tls_records(Pipeline commands, std::span<const std::string_view> keys) {
+  split_into_tls_records(commands, keys,
+                         [&](Pipeline part, std::size_t size, TlsRelay::Until until) {
+                           send(size, until, [&] { send_commands(part, keys); });
+                         });
 }
 
 template <class F>
@@ -428,6 +437,12 @@ int Connection::descriptor() {
     descriptor_ = socket_of(handle_.get(), peer);
   }
   return descriptor_.value_or(-1);
+}
+
+void Connection::throw_if_closed() {
+  pollfd socket{descriptor(), POLLIN, 0};
+  if (socket.fd >= 0 && poll(&socket, 1, 0) > 0)
+    throw Failure(Failure::Kind::disconnected, connection_closed_message);
 }
 
 void Connection::note_response() noexcept {

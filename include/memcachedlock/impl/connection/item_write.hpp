@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <ctime>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -23,7 +24,14 @@ struct ItemWrite {
   std::string value = {};  ///< the item's complete value, for `add` and `cas`
   std::time_t expiry = 0;
   Cas cas = {};
+  /// Sends the write directly behind the read, so that the response shows the item as it was
+  /// before. Requires the text protocol, because libmemcached would take the binary protocol's
+  /// error for the start of another response, and wait for the rest.
+  bool follows_read = false;
 };
+
+/// The commands of a request, in the order in which they are sent. Null stands for the `gets`.
+using Pipeline = std::span<const ItemWrite* const>;
 
 /// The bytes that the binary protocol adds to each key.
 inline constexpr std::size_t binary_key_overhead = 24;

@@ -1,6 +1,7 @@
 // Divides a request into TLS records that memcached can read without stalling.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <span>
 #include <string_view>
@@ -12,38 +13,36 @@ namespace memcachedlock::detail {
 
 /// memcached before 1.6.39 stalls if one TLS record contains both the rest of a value and further
 /// commands. A long request is therefore sent in parts, each of which ends at a TLS record
-/// boundary.
+/// boundary. memcached 1.5 also stalls if binary protocol reads cross such a boundary.
 ///
-/// Calls `send(writes, size, until)` for each part. The reads of `keys` belong to the last part,
-/// for which `until` is `responded`.
+/// Calls `send(commands, size, until)` for each part.
 template <class Send>
-void split_into_tls_records(std::span<const ItemWrite> batch,
-                            std::span<const std::string_view> keys, const Send& send) {
+void split_into_tls_records(Pipeline commands, std::span<const std::string_view> keys,
+                            const Send& send) {
   // An upper bound on the protocol overhead of one write, in bytes.
   constexpr std::size_t command_overhead = 128;
-  auto part_begin = batch.begin();
-  std::size_t part_size = 0;
-  const auto send_part = [&](auto end, TlsRelay::Until until) {
-    send(std::span(part_begin, end), part_size, until);
-    part_begin = end;
-    part_size = 0;
-  };
+  std::size_t read_size = 0;
+  for (const std::string_view key : keys) read_size += binary_key_overhead + key.size();
 
-  for (auto request = batch.begin(); request != batch.end(); ++request) {
-    if (request->command == ItemCommand::read) continue;
-    const std::size_t write_size = command_overhead + 2 * request->key.size() +
-                                   request->log_ops.size() + request->value.size();
-    if (part_size > 0 && part_size + write_size > TlsRelay::max_tls_record_size)
-      send_part(request, TlsRelay::Until::sent);
-    part_size += write_size;
+  auto part_begin = commands.begin();
+  std::size_t part_size = 0;
+  for (auto command = commands.begin(); command != commands.end(); ++command) {
+    const ItemWrite* const write = *command;
+    const std::size_t size = write == nullptr ? read_size
+                                              : command_overhead + 2 * write->key.size() +
+                                                    write->log_ops.size() + write->value.size();
+    if (part_size > 0 && part_size + size > TlsRelay::max_tls_record_size) {
+      send(Pipeline(part_begin, command), part_size, TlsRelay::Until::sent);
+      part_begin = command;
+      part_size = 0;
+    }
+    part_size += size;
   }
 
-  // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
-  std::size_t size_with_reads = part_size;
-  for (const std::string_view key : keys) size_with_reads += binary_key_overhead + key.size();
-  if (part_size > 0 && size_with_reads > TlsRelay::max_tls_record_size)
-    send_part(batch.end(), TlsRelay::Until::sent);
-  send_part(batch.end(), TlsRelay::Until::responded);
+  // If an earlier part has the read, the relay thread may already have forwarded its response.
+  const bool has_read = std::find(part_begin, commands.end(), nullptr) != commands.end();
+  send(Pipeline(part_begin, commands.end()), part_size,
+       has_read ? TlsRelay::Until::responded : TlsRelay::Until::sent);
 }
 
 }  // namespace memcachedlock::detail

@@ -185,6 +185,8 @@ struct BatchedRelease {
   /// Whether to read the record before the removal. Afterward, a missing record does not show
   /// whether the lock was released or had already been lost.
   bool reads_first = true;
+  bool was_removal_sent = false;  ///< The next request then only reads the result.
+  bool has_passed_check = false;  ///< A read during the release has shown the entry.
   /// Stays empty if the removal had no effect or the server was restarted or flushed. The caller
   /// must then release the entry individually.
   std::optional<Release> outcome = {};

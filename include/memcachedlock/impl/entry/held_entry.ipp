@@ -32,18 +32,24 @@ bool may_delete_record(const HeldEntry& entry) MCL_REQUIRES(entry.mutex) {
   return entry.is_only_entry() && !entry.was_notified_of_waiter;
 }
 
-Server::Write begin_batched_request(const BatchedRelease& release) {
+Server::Write begin_batched_request(BatchedRelease& release) {
   const HeldEntry& entry = *release.entry;
   entry.mutex.assert_held();
   const Key& key = entry.lock->key;
-  if (release.reads_first) return {.key = &key};
+  // After the lease, the item may belong to another application, so the read must be awaited.
+  const bool must_await_read =
+      release.reads_first &&
+      (!entry.lock.server().allows_write_behind_read() || Clock::now() >= entry.until.load());
+  if (must_await_read || release.was_removal_sent) return {.key = &key};
 
   entry.lock.server().notifier().wake_successors(entry.record, entry.acquisition_id);
   return {.key = &key,
           .command = may_delete_record(entry) ? Server::Command::remove_or_append
                                               : Server::Command::append,
           .log_ops = release_log_ops(key, entry.record, entry.acquisition_id),
-          .cas = entry.cas};
+          .cas = entry.cas,
+          .may_be_stored = &release.was_removal_sent,
+          .follows_read = release.reads_first};
 }
 
 /// A record that a holder has left, and that may need to be deleted or compacted.
@@ -56,17 +62,25 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
   entry.mutex.assert_held();
   if (entry.cache_generation.may_have_ended_before(snapshot)) return false;
 
-  const bool was_removal_sent = !std::exchange(release.reads_first, false);
+  const bool is_check = std::exchange(release.reads_first, false);
   auto [state, vacated] = handle_removal(entry.lock.server(), entry.lock->key, entry.acquisition_id,
                                          snapshot, entry.record, entry.cas);
-  if (state == RemovalResult::State::still_present) return true;
+  if (state == RemovalResult::State::still_present) {
+    if (!is_check) release.was_removal_sent = false;
+    release.has_passed_check = true;
+    return true;
+  }
 
   // If a deletion has succeeded, the append behind it may have reached the next holder's record.
   const bool may_be_next_record = vacated && may_delete_record(entry);
-  const bool was_lost = state == RemovalResult::State::was_already_gone && !may_be_next_record;
+  // The check of a retried request may follow the removal of the first attempt.
+  const bool has_failed_check =
+      is_check && !(release.was_removal_sent && snapshot.is_write_in_doubt);
+  const bool was_lost = state == RemovalResult::State::was_already_gone && !may_be_next_record &&
+                        !release.has_passed_check;
   if (vacated)
     vacated_records.emplace_back(&entry.lock->key, *std::move(vacated), snapshot.lock->cas);
-  release.outcome = was_lost || !was_removal_sent ? Release::lost : Release::released;
+  release.outcome = was_lost || has_failed_check ? Release::lost : Release::released;
   return false;
 }
 
@@ -228,12 +242,12 @@ void release_together(std::span<BatchedRelease> releases) {
   for (BatchedRelease& release : releases) pending.push_back(&release);
 
   std::vector<VacatedRecord> vacated_records;
-  for (int round_trip = 0; round_trip < 2 && !pending.empty(); ++round_trip) {
+  // The third round trip repeats a removal that a read on another connection has overtaken.
+  for (int round_trip = 0; round_trip < 3 && !pending.empty(); ++round_trip) {
     const std::vector<BatchedRelease*> batch = std::exchange(pending, {});
     std::vector<Server::Write> requests;
     requests.reserve(batch.size());
-    for (const BatchedRelease* const release : batch)
-      requests.push_back(begin_batched_request(*release));
+    for (BatchedRelease* const release : batch) requests.push_back(begin_batched_request(*release));
 
     const std::vector<Snapshot> snapshots = server.write_and_read_all(requests);
     for (std::size_t i = 0; i < batch.size(); ++i) {

@@ -24,7 +24,7 @@ enum class RemoveBy {
   /// Appends a removal operation, because the caller's CAS id is probably stale. Assumes that the
   /// entry was not broken or evicted.
   append,
-  read_and_append  ///< like `append`, but first checks that the entry is still there
+  read_and_append  ///< like `append`, but a preceding read checks that the entry is still there
 };
 
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, the item

@@ -14,10 +14,14 @@ namespace memcachedlock::detail {
 
 namespace {
 
-Snapshot append_to_record(Server& server, const Key& key, std::string log_ops) {
-  return write_record(
-      server, {.key = &key, .command = Server::Command::append, .log_ops = std::move(log_ops)},
-      KeyStats::of(key).has_many_holders());
+Snapshot append_to_record(Server& server, const Key& key, std::string log_ops,
+                          bool follows_read = false) {
+  return write_record(server,
+                      {.key = &key,
+                       .command = Server::Command::append,
+                       .log_ops = std::move(log_ops),
+                       .follows_read = follows_read},
+                      KeyStats::of(key).has_many_holders());
 }
 
 /// The state of one remove_entry() call. Each step returns the outcome, or nothing if the entry is
@@ -53,7 +57,9 @@ class EntryRemover {
       // read distinguishes that from a lost lock.
       const bool must_read_first = method == RemoveBy::read_and_append || is_best_effort();
       if (must_read_first && !has_entry_lasted_ && record_.holds(acquisition_id_)) {
-        if (const auto outcome = read_record()) return *outcome;
+        const auto outcome =
+            server_.allows_write_behind_read() ? append_behind_read() : read_record();
+        if (outcome) return *outcome;
       }
       if (const auto outcome = remove_by_append()) return *outcome;
       // The append had no effect because the item is full, so rewrite the record instead.
@@ -92,10 +98,31 @@ class EntryRemover {
     return std::nullopt;
   }
 
+  /// Sends the removal without waiting for the read, so that a stalled server executes it even if
+  /// this process exits after the timeout.
+  std::optional<Release> append_behind_read() {
+    const Snapshot before = append_removal(/*follows_read=*/true);
+    const auto record = parse_record(before.lock);
+    const bool was_present = record && record->includes(acquisition_id_);
+    if (!was_present && !before.is_write_in_doubt) return Release::lost;
+
+    // Only a read that follows the removal shows which waiter must be notified.
+    may_have_removed_entry_ = true;
+    return evaluate_append(
+        write_record(server_, {.key = &key_}, KeyStats::of(key_).has_many_holders()));
+  }
+
   std::optional<Release> remove_by_append() {
+    return evaluate_append(append_removal(/*follows_read=*/false));
+  }
+
+  Snapshot append_removal(bool follows_read) {
     server_.notifier().wake_successors(record_, acquisition_id_);
-    const Snapshot snapshot =
-        append_to_record(server_, key_, release_log_ops(key_, record_, acquisition_id_));
+    return append_to_record(server_, key_, release_log_ops(key_, record_, acquisition_id_),
+                            follows_read);
+  }
+
+  std::optional<Release> evaluate_append(const Snapshot& snapshot) {
     const auto [state, vacated] =
         handle_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
     if (state == RemovalResult::State::still_present) return std::nullopt;

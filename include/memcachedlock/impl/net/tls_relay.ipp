@@ -82,6 +82,10 @@ void TlsRelay::stop_relaying() noexcept {
 
 void TlsRelay::begin() {
   const MutexLock lock(mutex_);
+  // While no thread was running, the server may have closed the connection unnoticed.
+  if (!is_thread_running_ && has_accepted_connection() && !has_stopped_.load() &&
+      !server_socket_.is_open_and_idle())
+    stop_relaying();
   if (has_stopped_.load())
     throw failure_.value_or(Failure(Failure::Kind::disconnected, connection_closed_message));
   earliest_thread_exit_ = Clock::now() + 2 * operation_timeout_ + relay_idle_timeout;

@@ -1,0 +1,109 @@
+// A release that reads the record to detect a loss sends its removal directly behind that read.
+#include "scenario.hpp"
+#include "support/fault_proxy.hpp"
+#include "wire/record.hpp"
+
+namespace checked_release_test {
+namespace {
+
+/// The parameter is the number of keys. Several keys are released in a batch.
+class CheckedRelease : public testing::TestWithParam<int> {
+ protected:
+  CheckedRelease() {
+    for (int number = 0; number < GetParam(); ++number) keys.push_back(std::to_string(number));
+  }
+
+  /// Returns a set that has been held for `time`, and knows of a waiter for each key.
+  mcl::LockSet hold_with_waiters(sim::Time time, const std::string& address) {
+    mcl::LockSet set(mcl::MemcachedClient(address), keys, {.timeout = 60s});
+    set.lock();
+    for (const std::string& key : keys) append(key, " ?other.1:x:3600000:0:0:1:-:-@elsewhere:1:1");
+    EXPECT_TRUE(set.extend());
+    sim::sleep(time);
+    return set;
+  }
+  void append(const std::string& key, const std::string& text) const {
+    server.ask(fmt::format("append memcachedlock:{} 0 0 {}\r\n{}", key, text.size(), text));
+  }
+  void delete_records() const {
+    for (const std::string& key : keys) server.ask("delete memcachedlock:" + key);
+  }
+  void expect_waiters_to_hold() const {
+    for (const std::string& key : keys) {
+      const auto record = mcl::detail::Record::parse(server.get("memcachedlock:" + key));
+      EXPECT_TRUE(record && record->holds("other.1")) << key;
+    }
+  }
+
+  sim::Server server;
+  std::vector<std::string> keys;
+};
+
+TEST_P(CheckedRelease, ReachesAStalledServerAlthoughTheProcessIsGone) {
+  // After the longer hold, a reading of the server's clock is due.
+  for (const sim::Time hold : {400ms, 25'000ms}) {
+    sim::Process([&] {
+      mcl::LockSet set = hold_with_waiters(hold, server.address());
+      server.pause();
+      EXPECT_EQ(set.release(), mcl::Release::unavailable);
+      sim::this_process::kill();
+    }).join();
+    server.resume();
+    sim::sleep(10ms);
+    expect_waiters_to_hold();
+    delete_records();
+  }
+}
+
+TEST_P(CheckedRelease, AppendsOneRemoval) {
+  mcl::LockSet set = hold_with_waiters(400ms, server.address());
+  int appends = 0;
+  server.after_command = [&](std::string_view command, std::string_view /*key*/) {
+    appends += command == "append" ? 1 : 0;
+  };
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_EQ(appends, GetParam());
+  server.after_command = nullptr;
+}
+
+TEST_P(CheckedRelease, ReportsNoLossIfItsResponseIsCut) {
+  FaultProxy proxy(server.port());
+  mcl::LockSet set = hold_with_waiters(450ms, proxy.address());
+  proxy.arm({.fault = FaultProxy::Fault::cut_reply});
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_TRUE(proxy.struck());
+  expect_waiters_to_hold();
+}
+
+TEST_P(CheckedRelease, ReportsALossAlthoughItsIdleConnectionWasClosed) {
+  const int port = reserve_port();
+  std::optional<FaultProxy> proxy(std::in_place, server.port(), port);
+  mcl::LockSet set = hold_with_waiters(400ms, proxy->address());
+  proxy.emplace(server.port(), port);
+  delete_records();
+  sim::sleep(10ms);
+  EXPECT_EQ(set.release(), mcl::Release::lost);
+}
+
+TEST_P(CheckedRelease, ReportsNoLossIfItsRemovalIsLateAndRepeated) {
+  FaultProxy proxy(server.port());
+  mcl::LockSet set = hold_with_waiters(450ms, proxy.address());
+  std::string delayed;
+  proxy.follow([&](std::string& request) {
+    const std::size_t removals = request.find("append");
+    if (removals == 0) request.insert(0, delayed);
+    if (removals == 0 || removals == std::string::npos) return std::string();
+    delayed = request.substr(removals);
+    request.resize(removals);
+    return std::string();
+  });
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_NE(delayed, "");
+  expect_waiters_to_hold();
+  proxy.follow(nullptr);
+}
+
+INSTANTIATE_TEST_SUITE_P(Keys, CheckedRelease, testing::Values(1, 4));
+
+}  // namespace
+}  // namespace checked_release_test
