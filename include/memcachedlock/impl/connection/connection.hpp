@@ -127,6 +127,7 @@ class Connection {
   };
   void set_socket_timeout(std::chrono::milliseconds limit);
   void resolve_and_add_server();
+  void request_version();
   /// Calls `write`, which sends up to `size` bytes of commands without waiting for a response. With
   /// TLS, libmemcached writes to a local TlsRelay instead of the server, so this function also
   /// makes sure that the relay forwards the commands.

@@ -406,10 +406,14 @@ void Connection::begin(std::chrono::milliseconds limit) {
   const SaslExitGuard guard;
   // Authenticate now by sending a `version` command. If a regular request triggered the
   // authentication, its error would not show that the credentials were rejected.
-  if (memcached_failed(memcached_version(handle_.get()))) {
-    fail(memcached_last_error(handle_.get()));
-  }
+  request_version();
   needs_auth_ = false;
+}
+
+void Connection::request_version() {
+  if (memcached_success(memcached_version(handle_.get()))) return;
+  const auto code = memcached_last_error(handle_.get());
+  fail(memcached_failed(code) ? code : MEMCACHED_ERROR);
 }
 
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
@@ -527,6 +531,9 @@ Statistics Connection::statistics(const char* group) {
     (*static_cast<decltype(add_statistic)*>(context))({name, name_length}, {value, length});
     return MEMCACHED_SUCCESS;
   };
+  // memcached_stat_execute() would send `version` first, and silently return nothing if the
+  // response is ERROR, as it is at the connection limit. libmemcached sends that command only once.
+  request_version();
   memcached_stat_execute(handle_.get(), group, on_stat, &add_statistic);
   if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.

@@ -11,6 +11,7 @@
 #include <list>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "../net/handshake_throttle.hpp"
@@ -21,6 +22,12 @@
 #include "wait_limit.hpp"
 
 namespace memcachedlock::detail {
+
+/// Why a request got no connection.
+struct PoolShortage {
+  enum class Kind { all_in_use, connect_failed, handshake_pending, not_grown } kind;
+  std::string connect_error = {};
+};
 
 /// Thread-safe. Waiting threads get connections in FIFO order.
 class ConnectionPool {
@@ -40,13 +47,14 @@ class ConnectionPool {
   [[nodiscard]] std::size_t size();
   /// Whether any connection, idle or in use, has completed a request.
   [[nodiscard]] bool has_open_connection();
-  [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
+  /// Returns why a request that has waited since `began` got no connection.
+  [[nodiscard]] PoolShortage shortage_since(Clock::time_point began);
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
   /// Stops opening connections for `pause_after_failure`, so that requests wait for the open ones.
-  /// Called after a new connection has failed.
-  void pause_new_connections();
+  /// `cause` says why a new connection has failed.
+  void pause_new_connections(std::string cause);
   /// If no connection is idle, makes requests wait up to `delay` for an open connection before they
   /// open a new one.
   void delay_new_connections(Clock::duration delay);
@@ -88,6 +96,7 @@ class ConnectionPool {
   // `connection_count_`.
   std::size_t opening_connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   Clock::time_point no_new_connections_until_ MCL_GUARDED_BY(mutex_){};
+  std::string pause_cause_ MCL_GUARDED_BY(mutex_);  // Empty if connections are only delayed.
 };
 
 /// A connection that one thread has borrowed for one request. The destructor closes the connection

@@ -26,15 +26,27 @@ bool ConnectionPool::has_open_connection() {
   return connection_count_ > opening_connection_count_;
 }
 
-void ConnectionPool::pause_new_connections() {
+void ConnectionPool::pause_new_connections(std::string cause) {
   const MutexLock lock(mutex_);
   no_new_connections_until_ = Clock::now() + pause_after_failure;
+  pause_cause_ = std::move(cause);
 }
 
 void ConnectionPool::delay_new_connections(Clock::duration delay) {
   const MutexLock lock(mutex_);
-  if (idle_connections_.empty())
-    no_new_connections_until_ = std::max(no_new_connections_until_, Clock::now() + delay);
+  if (!idle_connections_.empty()) return;
+  const auto now = Clock::now();
+  if (now >= no_new_connections_until_) pause_cause_.clear();
+  no_new_connections_until_ = std::max(no_new_connections_until_, now + delay);
+}
+
+PoolShortage ConnectionPool::shortage_since(Clock::time_point began) {
+  using Kind = PoolShortage::Kind;
+  const MutexLock lock(mutex_);
+  if (connection_count_ == max_connections_) return {Kind::all_in_use};
+  if (began < no_new_connections_until_ && !pause_cause_.empty())
+    return {Kind::connect_failed, pause_cause_};
+  return {handshake_throttle_ != nullptr ? Kind::handshake_pending : Kind::not_grown};
 }
 
 bool ConnectionPool::may_open_connection() const {

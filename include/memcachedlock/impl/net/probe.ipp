@@ -47,6 +47,8 @@ std::optional<std::string> query_unless_reset(const ProbeTarget& target, std::st
       throw;
     if (response.empty()) return std::nullopt;
   }
+  if (response.starts_with(connection_limit_response))
+    throw Failure(Failure::Kind::disconnected, connection_limit_message);
   return response;
 }
 
@@ -142,9 +144,7 @@ const char* describe_wrong_service(std::string_view response) {
       version.starts_with(response.substr(0, version.size()));  // The response may be partial.
   const bool is_error_response =
       response.find("ERROR") < 8;  // Matches `ERROR` and `SERVER_ERROR ...`.
-  return is_version_response || is_error_response
-             ? nullptr
-             : "does not respond like memcached: check the address";
+  return is_version_response || is_error_response ? nullptr : wrong_service_message;
 }
 
 /// Checks for a protocol or authentication mismatch between the server and a binary protocol
@@ -222,8 +222,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
   try {
     const auto version_response = query_unless_reset(target, padded_version_request);
     const std::string response = version_response.value_or("");
-    if (response.starts_with(connection_limit_response))
-      return transient_problem(connection_limit_message);
+    if (response == "ERROR\r\n" && !options.best_effort)
+      return ServiceProblem{wrong_service_message};
     if (const char* const description = describe_wrong_service(response))
       return ServiceProblem{description};
     if (options.protocol == Protocol::binary) {

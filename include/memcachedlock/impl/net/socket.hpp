@@ -20,6 +20,8 @@ inline constexpr std::string_view connection_limit_response = "ERROR Too many op
 inline constexpr const char* connection_limit_message =
     "it has reached its connection limit; raise memcached's limit (-c), or lower "
     "ClientOptions::connections";
+inline constexpr const char* wrong_service_message =
+    "does not respond like memcached: check the address";
 
 /// A byte stream, with or without TLS. Not thread-safe. All members throw Failure.
 class RawSocket {

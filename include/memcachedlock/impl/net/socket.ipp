@@ -84,8 +84,7 @@ void reject_plaintext_response(std::string_view bytes) {
   if (bytes.starts_with(connection_limit_response))
     throw Failure(Failure::Kind::disconnected, connection_limit_message);
   if (!bytes.starts_with("ERROR") && !bytes.starts_with("CLIENT_ERROR"))
-    throw Failure(Failure::Kind::misconfigured,
-                  "does not respond like memcached: check the address");
+    throw Failure(Failure::Kind::misconfigured, wrong_service_message);
 }
 
 }  // namespace

@@ -7,6 +7,7 @@
 #include <string_view>
 
 #include "../base/failure.hpp"
+#include "../connection/connection_pool.hpp"
 #include "../net/probe.hpp"
 
 namespace memcachedlock::detail {
@@ -27,7 +28,8 @@ class RequestErrors {
   [[noreturn]] void throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
                                 std::string_view key) const;
   [[noreturn]] void throw_no_connection(std::string_view key, std::chrono::milliseconds waited,
-                                        bool waited_for_handshake) const;
+                                        const PoolShortage& shortage,
+                                        bool is_foreground_pool) const;
 
  private:
   const ServerAddress& address_;

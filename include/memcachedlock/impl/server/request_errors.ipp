@@ -62,13 +62,27 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
 }
 
 void RequestErrors::throw_no_connection(std::string_view key, std::chrono::milliseconds waited,
-                                        bool waited_for_handshake) const {
-  if (waited_for_handshake) {
+                                        const PoolShortage& shortage,
+                                        bool is_foreground_pool) const {
+  using Kind = PoolShortage::Kind;
+  if (shortage.kind == Kind::connect_failed) {
+    throw unavailable(fmt::format("the open connections were busy for {} ms, and a new one has "
+                                  "failed: {}",
+                                  waited.count(), shortage.connect_error),
+                      key);
+  }
+  if (shortage.kind == Kind::handshake_pending) {
     throw unavailable(
         fmt::format("no response to the {} on another connection within {} ms; check whether "
                     "memcached is hung or overloaded",
                     options_.tls ? "TLS handshake" : "authentication request", waited.count()),
         key);
+  }
+  if (shortage.kind == Kind::not_grown || !is_foreground_pool) {
+    throw unavailable(fmt::format("no response within {} ms to earlier commands; check the "
+                                  "network, and whether memcached is hung or overloaded",
+                                  waited.count()),
+                      key);
   }
   throw Unavailable(
       fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
