@@ -8,6 +8,7 @@
 #include <memcachedlock/memcachedlock.hpp>
 #include <pqxx/pqxx>
 #include <string>
+#include <typeinfo>
 
 #include "handler/connection_pool.hpp"
 
@@ -22,12 +23,12 @@ pqxx::result exec_write(pqxx::nontransaction& work, const std::string& sql) {
     return work.exec(sql);
   } catch (const pqxx::broken_connection& error) {
     throw pqxx::in_doubt_error(error.what());
-  } catch (const pqxx::insufficient_privilege&) {
-    throw;  // The server has rejected the write, although libpqxx omits the SQLSTATE.
   } catch (const pqxx::sql_error& error) {
-    // A TCP timeout has no SQLSTATE, class 08 is a connection exception, and 57P is a shutdown.
+    // A TCP timeout has no SQLSTATE. Some subclasses lack it too, but the server has sent those.
     const auto& state = error.sqlstate();
-    if (state.empty() || state.starts_with("08") || state.starts_with("57P"))
+    const bool is_timeout = state.empty() && typeid(error) == typeid(pqxx::sql_error);
+    // Class 08 is a connection exception, and 57P is a shutdown.
+    if (is_timeout || state.starts_with("08") || state.starts_with("57P"))
       throw pqxx::in_doubt_error(error.what());
     throw;
   }

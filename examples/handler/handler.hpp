@@ -11,6 +11,7 @@
 #include <optional>
 #include <pqxx/pqxx>
 #include <string>
+#include <typeinfo>
 #include <utility>
 
 #include "connection_pool.hpp"
@@ -123,10 +124,11 @@ class AccountHandler {
   static bool is_connection_failure(const pqxx::failure& error) {
     if (dynamic_cast<const pqxx::broken_connection*>(&error)) return true;
     const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
-    // libpqxx also omits the SQLSTATE of insufficient_privilege.
-    if (!sql || dynamic_cast<const pqxx::insufficient_privilege*>(sql)) return false;
+    if (!sql) return false;
     const auto& state = sql->sqlstate();
-    return state.empty() || state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
+    // Subclasses such as serialization_failure can lack it too, but the server has sent those.
+    if (state.empty()) return typeid(*sql) == typeid(pqxx::sql_error);
+    return state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
   }
 
   static int status_of(const std::function<int()>& request) {

@@ -12,6 +12,7 @@
 #include <pqxx/pqxx>
 #include <string>
 #include <thread>
+#include <typeinfo>
 
 #include "handler/connection_pool.hpp"
 #include "memcachedlock/memcachedlock.hpp"

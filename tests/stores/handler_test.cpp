@@ -125,6 +125,14 @@ TEST_F(Handler, ErrorWithoutSqlstateBeforeCommitReturns503) {
   EXPECT_EQ(handler.handle(1, deposit), 200);
 }
 
+// libpqxx 7.0.1 to 7.2.0 report a serialization_failure in this way.
+TEST_F(Handler, ServerErrorWithoutSqlstateIsNotABrokenConnection) {
+  struct Rollback : pqxx::sql_error {
+    Rollback() : pqxx::sql_error("could not serialize access") {}
+  };
+  EXPECT_THROW(handler.handle(1, [](long) -> long { throw Rollback(); }), Rollback);
+}
+
 TEST_F(Handler, LockTimeoutReturns503) {
   sql.exec("ALTER ROLE test SET lock_timeout = '50ms'");
   sql.exec("BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE");
