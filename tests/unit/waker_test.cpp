@@ -21,15 +21,21 @@ TEST(Wakers, LoseNoWakeBeforeTheWait) {
 
 TEST(Wakers, WakeAnotherThread) {
   ThreadWaker waker;
-  std::thread sleeper([&] { waker.wait_until(Clock::now() + 1h); });
+  const auto deadline = Clock::now() + 1min;
+  std::thread sleeper([&] { waker.wait_until(deadline); });
   waker.wake();
   sleeper.join();
+  EXPECT_LT(Clock::now(), deadline);
 }
 
 TEST(Wakers, ReturnAtOnceWhenTheTimeHasCome) {
   ThreadWaker waker;
-  waker.wait_until(Clock::now() - 1h);
-  waker.wait_until(Clock::time_point::min());
+  const auto began = Clock::now();
+  for (int round = 0; round < 100; ++round) {
+    waker.wait_until(began - 1h);
+    waker.wait_until(Clock::time_point::min());
+  }
+  EXPECT_LT(Clock::now() - began, 10s);
 }
 
 }  // namespace
