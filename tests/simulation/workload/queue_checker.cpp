@@ -29,21 +29,25 @@ bool QueueChecker::judges(std::size_t key) const {
 }
 
 /// The first use of a server list takes a while, and a strict restart guard applies to it. Neither
-/// has a queue.
-Time QueueChecker::first_grant() const {
-  return plan_.guard == memcachedlock::RestartGuard::strict
-             ? plan_.longest_lease + 7s + plan_.clock_slack()
-             : 200ms;
+/// has a queue. Best-effort clients do not initialize the servers, so that use can be late.
+Time QueueChecker::first_grant(const Attempt& attempt) const {
+  const bool awaits_first_use = plan_.has_first_use && !attempt.is_best_effort;
+  const Time delay = plan_.guard == memcachedlock::RestartGuard::strict
+                         ? plan_.longest_lease + 7s + plan_.clock_slack()
+                         : 200ms;
+  return awaits_first_use ? first_default_attempt_ + delay : delay;
 }
 
 /// A waiter that is not notified needs a lease that outlasts its pause between two polls.
 bool QueueChecker::keeps_its_place(const Attempt& waiter) const {
   const bool is_notified = plan_.faults.udp_loss == 0 && !plan_.has_clients_without_udp;
-  return waiter.asked >= first_grant() && waiter.gives_up > now() + moment &&
+  return waiter.asked >= first_grant(waiter) && waiter.gives_up > now() + moment &&
          (is_notified || waiter.options.timeout >= 2 * longest_poll);
 }
 
 void QueueChecker::note_asked(const Attempt& attempt) {
+  if (!attempt.is_best_effort)
+    first_default_attempt_ = std::min(first_default_attempt_, attempt.asked);
   if (!judges(attempt.keys.front())) return;
   Queue& queue = queues_[attempt.keys.front()];
   const auto waits_here = [&](const Attempt* other) {
@@ -59,7 +63,8 @@ void QueueChecker::note_acquired(const Attempt& attempt) {
   if (!judges(attempt.keys.front())) return;
   Queue& queue = queues_[attempt.keys.front()];
   sim::count("checked: the order of waiters");
-  const Time waited_in_vain = now() - std::max({queue.free_at, attempt.asked, first_grant()});
+  const Time waited_in_vain =
+      now() - std::max({queue.free_at, attempt.asked, first_grant(attempt)});
   const auto is_holder = [&](const Attempt* other) { return other != &attempt && holds(*other); };
   const bool is_alone = std::none_of(queue.attempts.begin(), queue.attempts.end(), is_holder);
   if (is_alone && waited_in_vain > longest_poll + moment) {

@@ -32,11 +32,12 @@ class QueueChecker {
   };
 
   [[nodiscard]] bool judges(std::size_t key) const;
-  [[nodiscard]] sim::Time first_grant() const;
+  [[nodiscard]] sim::Time first_grant(const Attempt& attempt) const;
   [[nodiscard]] bool keeps_its_place(const Attempt& waiter) const;
   const Attempt* find_passed(Queue& queue, const Attempt& hold) const;
 
   const Plan& plan_;
+  sim::Time first_default_attempt_ = sim::never;
   std::map<std::size_t, Queue> queues_;
 };
 
