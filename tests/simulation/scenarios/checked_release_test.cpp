@@ -1,4 +1,6 @@
 // A release that reads the record to detect a loss sends its removal directly behind that read.
+#include <sstream>
+
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "wire/record.hpp"
@@ -75,30 +77,26 @@ TEST_P(CheckedRelease, ReportsNoLossIfItsResponseIsCut) {
   expect_waiters_to_hold();
 }
 
-TEST_P(CheckedRelease, ReportsALossAlthoughItsIdleConnectionWasClosed) {
-  const int port = reserve_port();
-  std::optional<FaultProxy> proxy(std::in_place, server.port(), port);
-  mcl::LockSet set = hold_with_waiters(400ms, proxy->address());
-  proxy.emplace(server.port(), port);
-  delete_records();
-  sim::sleep(10ms);
-  EXPECT_EQ(set.release(), mcl::Release::lost);
-}
-
 TEST_P(CheckedRelease, ReportsNoLossIfItsRemovalIsLateAndRepeated) {
   FaultProxy proxy(server.port());
   mcl::LockSet set = hold_with_waiters(450ms, proxy.address());
   std::string delayed;
+  int reads = 0;
   proxy.follow([&](std::string& request) {
-    const std::size_t removals = request.find("append");
-    if (removals == 0) request.insert(0, delayed);
-    if (removals == 0 || removals == std::string::npos) return std::string();
-    delayed = request.substr(removals);
-    request.resize(removals);
+    // The removals between the first two reads are held back until the client repeats them.
+    std::string passed;
+    std::istringstream lines(request);
+    for (std::string line; std::getline(lines, line);) {
+      const bool is_read = line.starts_with("gets");
+      reads += is_read ? 1 : 0;
+      if (!is_read && reads > 1) passed += std::exchange(delayed, {});
+      (!is_read && reads == 1 ? delayed : passed) += line + '\n';
+    }
+    request = passed;
     return std::string();
   });
   EXPECT_EQ(set.release(), mcl::Release::released);
-  EXPECT_NE(delayed, "");
+  EXPECT_EQ(reads, 3);
   expect_waiters_to_hold();
   proxy.follow(nullptr);
 }

@@ -460,7 +460,7 @@ TEST_P(Contended, BatchedReleaseOfABrokenLockSurvivesAFlush) {
     commands += key == "memcachedlock:key" ? 1 : 0;
   };
   server.lets_pass = [&](const sim::Host&) {
-    if (commands == 1) (void)server.ask("flush_all");
+    if (commands > 0 && server.counted({"cmd_flush"}) == 0) (void)server.ask("flush_all");
     return true;
   };
   // The flush has erased all evidence of the break.
@@ -532,7 +532,7 @@ TEST_P(Contended, ConfirmationThatOvertakesTheReleaseOnlyRefreshesTheWait) {
 
     const long writes = server.counted({"cmd_set"});
     proxy.follow([&](const std::string& request) {
-      if (!request.starts_with("append ")) return "";
+      if (request.find("append ") == std::string::npos) return "";
       sim::sleep(10ms);
       EXPECT_EQ(server.counted({"cmd_set"}) - writes, lease < 2s || lease > 30s ? 0 : 1);
       sim::sleep(1500ms);

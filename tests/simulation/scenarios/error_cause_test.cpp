@@ -16,7 +16,7 @@ std::string error_of(const mcl::MemcachedClient& client) {
 TEST(ErrorCause, IsTheConnectionLimitEvenIfAConnectionBecomesFree) {
   sim::Server server;
   server.host().lag = 10ms;
-  for (sim::Time full_for = 15ms; full_for < 60ms; full_for += 10ms) {
+  for (sim::Time full_for = 5ms; full_for < 60ms; full_for += 10ms) {
     server.is_full = true;
     const std::jthread other_client([&] {
       sim::sleep(full_for);
@@ -40,7 +40,7 @@ TEST(ErrorCause, OfAPausedPoolIsTheFailedConnection) {
   lock_once(mcl::Lock(client, "first"));
   sim::sleep(50ms);
   server.is_full = true;
-  server.after_command = [](std::string_view, std::string_view) { sim::sleep(200ms); };
+  server.after_command = [](std::string_view, std::string_view) { sim::sleep(100ms); };
   std::vector<std::string> errors;
   std::vector<std::jthread> threads;
   for (int count = 0; count < 6; ++count) {

@@ -1,0 +1,67 @@
+// Releases on a connection that the server has closed while it was idle.
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <array>
+#include <thread>
+
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
+#include "support/local_server.hpp"
+#include "support/loopback.hpp"
+#include "support/patient_client.hpp"
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+
+namespace closed_connection_test {
+namespace {
+
+/// The parameter says whether TLS is used.
+class ClosedConnection : public testing::TestWithParam<bool> {
+ protected:
+  [[nodiscard]] std::vector<std::string> server_arguments() const {
+    auto arguments = GetParam() ? certificates.arguments() : std::vector<std::string>();
+    arguments.insert(arguments.end(), {"-o", "idle_timeout=1"});
+    return arguments;
+  }
+  [[nodiscard]] mcl::MemcachedClient new_client() const {
+    mcl::ClientOptions options{.restart_window = 0s};
+    if (GetParam()) options.tls = certificates.of_client();
+    return patient_client(server.address(), options);
+  }
+  /// Waits until the server has closed every connection that is idle now.
+  void await_idle_timeout() const {
+    const int idle = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const sockaddr_in address = loopback(server.port());
+    ASSERT_EQ(connect(idle, reinterpret_cast<const sockaddr*>(&address), sizeof address), 0);
+    std::array<char, 64> bytes{};
+    while (recv(idle, bytes.data(), bytes.size(), 0) > 0) {
+    }
+    close(idle);
+    std::this_thread::sleep_for(1s);
+  }
+  void break_lock() const {
+    const auto admin = new_client();
+    EXPECT_EQ(mcl::break_lock(admin, mcl::inspect(admin, "key").value()), mcl::Broken::freed);
+  }
+
+  const Certificates certificates;
+  const LocalServer server{server_arguments()};
+};
+
+TEST_P(ClosedConnection, DoesNotHideTheLossOfAContendedLock) {
+  mcl::Lock first(new_client(), "key", {.timeout = 1h, .mode = mcl::Mode::shared});
+  mcl::Lock second(new_client(), "key", {.timeout = 1h, .mode = mcl::Mode::shared});
+  first.lock();
+  second.lock();
+  break_lock();
+  await_idle_timeout();
+  EXPECT_EQ(second.release(), mcl::Release::lost);
+}
+
+INSTANTIATE_TEST_SUITE_P(Tls, ClosedConnection, testing::Bool());
+
+}  // namespace
+}  // namespace closed_connection_test
