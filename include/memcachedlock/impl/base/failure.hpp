@@ -25,13 +25,19 @@ struct Failure : std::runtime_error {
     node_failed,          // A proxy cannot reach the node that stores one of the request's keys.
     auth_failed           // The server rejected the credentials.
   };
+  enum class Phase {
+    connect,    // A new connection had neither a response nor a command for an item.
+    handshake,  // Like `connect`, but the server had accepted the connection, and TLS was not
+                // ready.
+    request     // The server may have received a command for an item.
+  };
   Failure(Kind failure_kind, const std::string& what)
       : std::runtime_error(what), kind(failure_kind) {}
   Kind kind;
+  Phase phase = Phase::connect;  ///< Server sets `request`, which net/ cannot know.
   /// Whether the first request on a connection timed out, which may mean that the server speaks
   /// another protocol.
   bool did_first_request_time_out = false;
-  bool did_tls_handshake_time_out = false;
 };
 
 inline constexpr const char* connection_closed_message =

@@ -21,11 +21,10 @@ class Password {
   [[nodiscard]] const std::string* preferred_form() const noexcept {
     return preferred_form_.load();
   }
+  [[nodiscard]] bool has_two_forms() const noexcept { return original_ != trimmed_; }
   /// Switches from the trimmed to the original password, or the reverse, after the server has
-  /// rejected `rejected_form`. Returns the form to try next. Returns null if both forms are
-  /// identical.
+  /// rejected `rejected_form`. Returns the form to try next.
   const std::string* switch_after_rejection(const std::string* rejected_form) noexcept {
-    if (original_ == trimmed_) return nullptr;
     return preferred_form_ = rejected_form == &original_ ? &trimmed_ : &original_;
   }
 

@@ -129,7 +129,7 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
   Failure timeout(failure.kind,
                   "no response to the TLS handshake in time; check that memcached is not hung, and "
                   "that it is running with -Z");
-  timeout.did_tls_handshake_time_out = true;
+  timeout.phase = Failure::Phase::handshake;
   throw Failure(timeout);
 }
 
