@@ -238,7 +238,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
     if (const auto tls = detail::tls_options_for(address, client.options())) {
       const auto certificate_expiry =
-          detail::RawSocket(address, tls, client.options().connect_timeout).certificate_expiry();
+          detail::RawSocket(address, tls, client.options().connect_timeout)
+              .tls()
+              .certificate_expiry();
       result.certificate_end = certificate_expiry.server;
       result.client_certificate_end = certificate_expiry.client;
       result.authority_ends = certificate_expiry.authorities;

@@ -38,6 +38,8 @@ struct Failure : std::runtime_error {
   /// Whether the first request on a connection timed out, which may mean that the server speaks
   /// another protocol.
   bool did_first_request_time_out = false;
+  /// Whether the TLS session has outlasted this timeout, which implies that the host is reachable.
+  bool was_session_kept = false;
 };
 
 inline constexpr const char* connection_closed_message =

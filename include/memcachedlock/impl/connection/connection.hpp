@@ -50,10 +50,15 @@ class Connection {
   /// Must be called before the first request.
   void close_with_reset();
   [[nodiscard]] bool closes_with_reset() const noexcept { return closes_with_reset_; }
+  /// Must be called before the first request if the client uses TLS.
+  void use_session(KeptSessions::Session session);
+  /// See TlsRelay::release_session(). The connection cannot be used afterward.
+  [[nodiscard]] KeptSessions::Session release_session() noexcept {
+    return tls_relay_ ? tls_relay_->release_session() : nullptr;
+  }
   /// Must be called before each request. `limit` is the timeout for each wait on the socket. The
-  /// first call also resolves the host name, performs the TLS handshake and authenticates with
-  /// SASL, where these apply. ClientOptions::connect_timeout bounds the name lookup, and separately
-  /// the connect together with the handshake.
+  /// first call also resolves the host name, within ClientOptions::connect_timeout, and
+  /// authenticates with SASL.
   void begin(std::chrono::milliseconds limit);
   /// Whether the server has responded on this connection. libmemcached connects lazily, so a
   /// connection that is not open yet may later reach a memcached process that has restarted in the

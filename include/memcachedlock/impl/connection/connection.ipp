@@ -369,9 +369,8 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
                options.protocol == Protocol::binary ? 1 : 0);
   set_behavior(handle, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
   set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
-  // Use TCP keepalive, because firewalls drop connections that are idle for a few minutes.
   set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_KEEPALIVE, 1);
-  set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, 30);
+  set_behavior(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, idle_keepalive_time.count());
   set_behavior(handle, MEMCACHED_BEHAVIOR_CONNECT_TIMEOUT,
                static_cast<std::uint64_t>(options.connect_timeout.count()));
   set_behavior(handle, MEMCACHED_BEHAVIOR_POLL_TIMEOUT,
@@ -416,16 +415,21 @@ void Connection::request_version() {
   fail(memcached_failed(code) ? code : MEMCACHED_ERROR);
 }
 
+void Connection::use_session(KeptSessions::Session session) {
+  peer_address_ = session->address;
+  tls_relay_ = std::make_unique<TlsRelay>(
+      std::move(session), options_, [handle = handle_.get()] { return local_port_of(handle); });
+}
+
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
 void Connection::resolve_and_add_server() {
-  peer_address_ = server_.is_unix_socket()
-                      ? server_.host
-                      : reachable_address(server_.host, server_.port, options_.connect_timeout);
-  memcached_st* const handle = handle_.get();
-  if (const auto tls = tls_options_for(server_, options_)) {
-    tls_relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_address_, server_.port}, *tls,
-                                            options_, [handle] { return local_port_of(handle); });
+  assert(tls_relay_ || !tls_options_for(server_, options_));
+  if (!tls_relay_) {
+    peer_address_ = server_.is_unix_socket()
+                        ? server_.host
+                        : reachable_address(server_.host, server_.port, options_.connect_timeout);
   }
+  memcached_st* const handle = handle_.get();
   const auto code = tls_relay_ ? memcached_server_add(handle, "127.0.0.1", tls_relay_->port())
                     : server_.is_unix_socket()
                         ? memcached_server_add_unix_socket(handle, peer_address_.c_str())

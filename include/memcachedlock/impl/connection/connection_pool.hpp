@@ -34,9 +34,10 @@ class ConnectionPool {
  public:
   class PooledConnection;
   static constexpr std::chrono::seconds pause_after_failure{1};
+  static constexpr std::chrono::seconds max_idle_time{30};
 
-  /// At most `max_connections` connections are open at once. `handshake_throttle` is null if new
-  /// connections need neither a TLS handshake nor authentication.
+  /// At most `max_connections` connections and kept sessions are open at once. `handshake_throttle`
+  /// is null if new connections need neither a TLS handshake nor authentication.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options,
                  std::size_t max_connections, HandshakeThrottle* handshake_throttle);
 
@@ -60,7 +61,8 @@ class ConnectionPool {
   void delay_new_connections(Clock::duration delay);
   /// Closes the idle connections, except those to the run of memcached that `kept_incarnation`
   /// identifies.
-  void discard_idle(std::optional<std::uint64_t> kept_incarnation = {});
+  void discard_idle(std::optional<std::uint64_t> kept_incarnation = {},
+                    bool keeps_sessions = false);
 
  private:
   /// An idle connection or, if `connection` is null, permission to open one.
@@ -88,6 +90,7 @@ class ConnectionPool {
   const ClientOptions& options_;
   const std::size_t max_connections_;
   HandshakeThrottle* const handshake_throttle_;
+  std::optional<KeptSessions> sessions_;  // Empty without TLS.
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_connections_ MCL_GUARDED_BY(mutex_);
@@ -111,16 +114,19 @@ class ConnectionPool::PooledConnection {
   Connection& operator*() const { return *connection_; }
   Connection* operator->() const { return connection_.get(); }
   [[nodiscard]] bool was_already_open() const noexcept { return was_already_open_; }
-  /// Calls Connection::begin(), which performs the TLS handshake and authentication of a new
-  /// connection. Then releases the HandshakeThrottle permit, so that another connection may start
-  /// its handshake.
+  /// Gives a new connection its TLS session, and calls Connection::begin(). Then releases the
+  /// HandshakeThrottle permit, so that another connection may start its handshake.
   void begin(std::chrono::milliseconds limit);
   /// Makes the destructor return the connection to the pool. Call this only after the complete
   /// response has arrived.
   void keep() noexcept { should_return_to_pool_ = true; }
   /// Closes the pool's idle connections after this one has failed. They are probably broken too,
   /// because the server is down or a firewall has dropped them.
-  void discard_idle() { pool_->discard_idle(); }
+  void discard_idle(bool keeps_sessions) { pool_->discard_idle({}, keeps_sessions); }
+  /// Tries to keep the TLS session of a request that has timed out, and returns whether it did.
+  bool keep_session() noexcept {
+    return pool_->sessions_ && pool_->sessions_->keep(connection_->release_session());
+  }
 
  private:
   friend class ConnectionPool;

@@ -14,7 +14,10 @@ ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions
     : address_(address),
       options_(options),
       max_connections_(max_connections),
-      handshake_throttle_(handshake_throttle) {}
+      handshake_throttle_(handshake_throttle) {
+  if (auto tls = tls_options_for(address, options))
+    sessions_.emplace(address, options, *std::move(tls));
+}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
@@ -137,6 +140,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
+  if (sessions_) sessions_->close_older_than(limit.began - max_idle_time);
   auto connection_or_permit = check_out(limit);
   if (!connection_or_permit) return std::nullopt;
   const bool was_already_open = connection_or_permit->connection != nullptr;
@@ -162,9 +166,15 @@ void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
   const HandshakeThrottle::Permit handshake_permit = std::move(handshake_permit_);
   const auto began = handshake_permit ? Clock::now() : Clock::time_point{};
   try {
+    if (!was_already_open_ && pool_->sessions_)
+      connection_->use_session(pool_->sessions_->connect(pool_->max_connections_ - pool_->size()));
     connection_->begin(limit);
   } catch (const Failure& failure) {
-    if (handshake_permit && failure.kind == Failure::Kind::timeout)
+    // Only abandoned work burdens the server, whereas a backoff delays the recovery.
+    const bool has_begun_work =
+        failure.phase == Failure::Phase::handshake || !pool_->options_.sasl_user.empty();
+    if (handshake_permit && failure.kind == Failure::Kind::timeout && has_begun_work &&
+        !failure.was_session_kept)
       handshake_permit->note_timeout(Clock::now());
     throw;
   }
@@ -177,7 +187,8 @@ ConnectionPool::PooledConnection::~PooledConnection() {
   pool_->check_in(std::move(connection_), was_already_open_);
 }
 
-void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation) {
+void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation,
+                                  bool keeps_sessions) {
   std::vector<std::unique_ptr<Connection>> connections_to_close;
   const MutexLock lock(mutex_);
   connections_to_close.reserve(idle_connections_.size());
@@ -186,6 +197,9 @@ void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation)
       connections_to_close.push_back(std::move(connection));
   }
   connection_count_ -= std::erase(idle_connections_, nullptr);
+  if (!keeps_sessions) return;
+  for (const auto& connection : connections_to_close)
+    sessions_->keep(connection->release_session());
 }
 
 }  // namespace memcachedlock::detail

@@ -11,10 +11,10 @@ namespace memcachedlock::detail {
 
 /// The server pays for a handshake even if the client has timed out, so clients that retry at once
 /// can keep it too busy to complete any handshake in time. A client therefore runs one handshake at
-/// a time and applies exponential backoff with jitter after a timeout. A connection pool that
-/// already has a connection waits eight times the duration of the last handshake before it opens
-/// another. The lease renewal thread never waits, so that holders can reclaim their locks first
-/// after a server restart.
+/// a time and applies exponential backoff with jitter after it has abandoned one. A connection pool
+/// that already has a connection waits eight times the duration of the last handshake before it
+/// opens another. The lease renewal thread never waits, so that holders can reclaim their locks
+/// first after a server restart.
 ///
 /// Thread-safe.
 class HandshakeThrottle {

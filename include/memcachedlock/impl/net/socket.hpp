@@ -23,13 +23,19 @@ inline constexpr const char* connection_limit_message =
 inline constexpr const char* wrong_service_message =
     "does not respond like memcached: check the address";
 
+/// Firewalls drop connections that are idle for a few minutes, which a TCP keepalive prevents.
+inline constexpr std::chrono::seconds idle_keepalive_time{30};
+
 /// A byte stream, with or without TLS. Not thread-safe. All members throw Failure.
 class RawSocket {
  public:
+  enum class Handshake { now, later };
   /// Connects to the first of the host's addresses that accepts the connection. `tls` comes from
   /// tls_options_for(). `limit` covers the name lookup, all connection attempts and the handshake.
   RawSocket(const ServerAddress& server, const std::optional<TlsOptions>& tls,
-            std::chrono::milliseconds limit);
+            std::chrono::milliseconds limit, Handshake handshake = Handshake::now);
+  /// May be called again after a timeout.
+  void perform_handshake(Clock::time_point deadline);
 
   void send(std::string_view text, Clock::time_point deadline);
   /// Waits for the next bytes, and appends them to `text`. Returns false at the end of the stream.
@@ -38,17 +44,20 @@ class RawSocket {
   bool receive_now(std::string& text);
   /// Whether the server has neither sent anything nor closed the connection. Does not wait.
   [[nodiscard]] bool is_open_and_idle() noexcept;
+  /// Whether poll() reports `event` or an error. Does not wait.
+  [[nodiscard]] bool has_event(short event) const;
+  /// Whether the server's host has stopped acknowledging what we send.
+  [[nodiscard]] bool is_unacknowledged() const noexcept;
+  void set_keepalive(std::chrono::seconds idle_time) const noexcept;
 
   [[nodiscard]] int descriptor() const noexcept { return descriptor_.get(); }
-  [[nodiscard]] CertificateExpiry certificate_expiry() const {
-    return tls_ ? tls_->certificate_expiry() : CertificateExpiry{};
-  }
+  /// REQUIRES: the socket uses TLS.
+  [[nodiscard]] const TlsSession& tls() const { return tls_.value(); }
 
  private:
-  void perform_handshake(Clock::time_point deadline);
-
   Descriptor descriptor_;
   std::optional<TlsSession> tls_;
+  bool has_handshake_response_ = false;
 };
 
 /// Returns the first of the host's addresses that accepts a connection. If a fresh DNS response has

@@ -90,7 +90,7 @@ void reject_plaintext_response(std::string_view bytes) {
 }  // namespace
 
 RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions>& tls,
-                     milliseconds limit) {
+                     milliseconds limit, Handshake handshake) {
   if (server.is_unix_socket()) {
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
@@ -104,13 +104,13 @@ RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions
   descriptor_ = connect_to_any(dns_result.addresses, server.port, deadline).second;
   const int on = 1;
   setsockopt(descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-  if (tls_) perform_handshake(deadline);
+  if (tls_ && handshake == Handshake::now) perform_handshake(deadline);
 }
 
 void RawSocket::perform_handshake(Clock::time_point deadline) try {
   std::string ignored_plaintext;
   bool is_open = tls_->decrypt({}, ignored_plaintext);
-  for (bool is_first_response = true;; is_first_response = false) {
+  for (;;) {
     descriptor_.send(tls_->take_output(), deadline);
     if (tls_->is_established()) return;
     if (!is_open) {
@@ -121,7 +121,7 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
     descriptor_.wait(POLLIN, deadline);
     std::string bytes;
     is_open = descriptor_.receive_now(bytes);
-    if (is_first_response) reject_plaintext_response(bytes);
+    if (!std::exchange(has_handshake_response_, true)) reject_plaintext_response(bytes);
     is_open = is_open && tls_->decrypt(bytes, ignored_plaintext);
   }
 } catch (const Failure& failure) {
@@ -167,6 +167,27 @@ bool RawSocket::is_open_and_idle() noexcept try {
   return receive_now(text) && text.empty();
 } catch (const std::exception&) {
   return false;
+}
+
+bool RawSocket::has_event(short event) const {
+  pollfd entry{descriptor(), event, 0};
+  return poll(&entry, 1, 0) > 0;
+}
+
+bool RawSocket::is_unacknowledged() const noexcept {
+  // A request can be aborted just after its last bytes were sent, and Linux delays ACKs by 40 ms.
+  constexpr unsigned min_silence_ms = 100;
+  tcp_info info{};
+  socklen_t size = sizeof info;
+  return getsockopt(descriptor(), IPPROTO_TCP, TCP_INFO, &info, &size) != 0 ||
+         (info.tcpi_unacked > 0 && info.tcpi_last_ack_recv >= min_silence_ms);
+}
+
+void RawSocket::set_keepalive(std::chrono::seconds idle_time) const noexcept {
+  const int on = 1;
+  const int seconds = static_cast<int>(idle_time.count());
+  setsockopt(descriptor(), SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+  setsockopt(descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);
 }
 
 std::string reachable_address(const std::string& host, std::uint16_t port, milliseconds limit) {

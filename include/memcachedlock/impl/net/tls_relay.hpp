@@ -12,25 +12,30 @@
 
 #include "../base/failure.hpp"
 #include "../platform/mutex.hpp"
+#include "command_boundary.hpp"
 #include "descriptor.hpp"
-#include "socket.hpp"
+#include "kept_sessions.hpp"
 
 namespace memcachedlock::detail {
 
-/// Forwards bytes in both directions without parsing memcached's protocols. A relay thread does the
+/// Forwards bytes in both directions without changing them. A relay thread does the
 /// forwarding while libmemcached blocks, and exits after it has been idle for 10 s or more.
 ///
 /// Not thread-safe.
 class TlsRelay {
  public:
-  /// Connects to the server. `get_libmemcached_port` must return the source port of libmemcached's
+  /// `get_libmemcached_port` must return the source port of libmemcached's
   /// connection to the relay, and may be called from any thread. The relay rejects all other peers.
   /// Throws Failure.
-  TlsRelay(const ServerAddress& address, const TlsOptions& tls, const ClientOptions& options,
+  TlsRelay(KeptSessions::Session session, const ClientOptions& options,
            std::function<std::uint16_t()> get_libmemcached_port);
   ~TlsRelay();
   TlsRelay(const TlsRelay&) = delete;
   TlsRelay& operator=(const TlsRelay&) = delete;
+
+  /// Stops the relay for good and returns its session, which may owe responses. Returns null unless
+  /// the session has sent only complete commands of the text protocol.
+  [[nodiscard]] KeptSessions::Session release_session() noexcept;
 
   /// The port at 127.0.0.1 to which libmemcached must connect.
   [[nodiscard]] std::uint16_t port() const noexcept { return port_; }
@@ -68,6 +73,7 @@ class TlsRelay {
 
  private:
   void run() noexcept;
+  void stop_and_join() noexcept;
   void accept_libmemcached() MCL_REQUIRES(mutex_);
   /// These two functions return whether they forwarded any bytes.
   bool forward_request_bytes(Clock::time_point deadline) MCL_REQUIRES(mutex_);
@@ -82,7 +88,10 @@ class TlsRelay {
   const std::chrono::milliseconds operation_timeout_;
   const std::function<std::uint16_t()> get_libmemcached_port_;
   Mutex mutex_;
-  RawSocket server_socket_;  // Guarded by mutex_, except for its descriptor().
+  KeptSessions::Session session_;  // Guarded by mutex_, except for its descriptor().
+  const bool is_text_protocol_;
+  CommandBoundary command_boundary_ MCL_GUARDED_BY(mutex_);
+  std::atomic<bool> is_between_commands_ = is_text_protocol_;
   const Descriptor listener_;
   const Descriptor epoll_;
   // Holds a file descriptor slot that is freed just before accept(). If accept() failed because the

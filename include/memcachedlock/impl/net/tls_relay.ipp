@@ -27,10 +27,6 @@ using std::chrono::milliseconds;
 
 constexpr milliseconds relay_idle_timeout{10'000};
 
-void set_option(int descriptor, int level, int name, int value) {
-  setsockopt(descriptor, level, name, &value, sizeof value);
-}
-
 int control_epoll(const Descriptor& epoll, int operation, int descriptor, std::uint32_t events) {
   epoll_event event{events, {.fd = descriptor}};
   return epoll_ctl(epoll.get(), operation, descriptor, &event);
@@ -38,17 +34,14 @@ int control_epoll(const Descriptor& epoll, int operation, int descriptor, std::u
 
 }  // namespace
 
-TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
-                   const ClientOptions& options,
+TlsRelay::TlsRelay(KeptSessions::Session session, const ClientOptions& options,
                    std::function<std::uint16_t()> get_libmemcached_port)
     : operation_timeout_(options.operation_timeout),
       get_libmemcached_port_(std::move(get_libmemcached_port)),
-      server_socket_(address, tls, options.connect_timeout),
+      session_(std::move(session)),
+      is_text_protocol_(options.protocol == Protocol::text),
       listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)),
       epoll_(epoll_create1(EPOLL_CLOEXEC)) {
-  // Enable TCP keepalive, because firewalls drop connections that are idle for a few minutes.
-  set_option(server_socket_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
-  set_option(server_socket_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
   sockaddr_in listen_address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
   socklen_t size = sizeof listen_address;
   if (bind(listener_.get(), reinterpret_cast<sockaddr*>(&listen_address), size) != 0 ||
@@ -61,10 +54,19 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
 }
 
 TlsRelay::~TlsRelay() {
+  // shutdown() wakes a relay thread that is blocked while it sends to the server.
+  if (session_) shutdown(session_->socket.descriptor(), SHUT_RDWR);
+  stop_and_join();
+}
+
+KeptSessions::Session TlsRelay::release_session() noexcept {
+  if (!is_between_commands_.load()) return nullptr;  // Do not wait for a blocked relay thread.
+  stop_and_join();
+  return is_between_commands_.load() ? std::move(session_) : nullptr;
+}
+
+void TlsRelay::stop_and_join() noexcept {
   const NoCancellation no_cancellation;
-  // shutdown() wakes the relay thread, and ends the connection even if a forked child has a copy of
-  // the descriptor.
-  shutdown(server_socket_.descriptor(), SHUT_RDWR);
   {
     const MutexLock lock(mutex_);
     stop_relaying();
@@ -84,7 +86,7 @@ void TlsRelay::begin() {
   const MutexLock lock(mutex_);
   // While no thread was running, the server may have closed the connection unnoticed.
   if (!is_thread_running_ && has_accepted_connection() && !has_stopped_.load() &&
-      !server_socket_.is_open_and_idle())
+      !session_->socket.is_open_and_idle())
     stop_relaying();
   if (has_stopped_.load())
     throw failure_.value_or(Failure(Failure::Kind::disconnected, connection_closed_message));
@@ -116,7 +118,7 @@ void TlsRelay::run() noexcept {
         if (event.data.fd == listener_.get()) accept_libmemcached();
         if (event.data.fd == libmemcached_socket_.get())
           (void)forward_request_bytes(now + operation_timeout_);
-        if (event.data.fd == server_socket_.descriptor())
+        if (event.data.fd == session_->socket.descriptor())
           (void)forward_response(now + operation_timeout_);
       }
     } catch (const Failure& failure) {
@@ -154,12 +156,13 @@ void TlsRelay::accept_libmemcached() {
     return;
   libmemcached_socket_ = std::move(accepted_socket);
   has_accepted_connection_.store(true);
-  set_option(libmemcached_socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
+  const int on = 1;
+  setsockopt(libmemcached_socket_.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   set_epoll_events(EPOLLIN, EPOLL_CTL_ADD);
 }
 
 void TlsRelay::set_epoll_events(std::uint32_t events, int operation) noexcept {
-  for (const int descriptor : {libmemcached_socket_.get(), server_socket_.descriptor()}) {
+  for (const int descriptor : {libmemcached_socket_.get(), session_->socket.descriptor()}) {
     if (control_epoll(epoll_, operation, descriptor, events) != 0) stop_relaying();
   }
 }
@@ -167,13 +170,20 @@ void TlsRelay::set_epoll_events(std::uint32_t events, int operation) noexcept {
 bool TlsRelay::forward_request_bytes(Clock::time_point deadline) {
   transfer_buffer_.clear();
   if (!libmemcached_socket_.receive_now(transfer_buffer_)) stop_relaying();
-  server_socket_.send(transfer_buffer_, deadline);
-  return !transfer_buffer_.empty();
+  if (transfer_buffer_.empty()) return false;
+
+  is_between_commands_.store(false);
+  session_->socket.send(transfer_buffer_, deadline);
+  if (is_text_protocol_) {
+    command_boundary_.add(transfer_buffer_);
+    is_between_commands_.store(command_boundary_.is_reached());
+  }
+  return true;
 }
 
 bool TlsRelay::forward_response(Clock::time_point deadline) {
   transfer_buffer_.clear();
-  const bool is_open = server_socket_.receive_now(transfer_buffer_);
+  const bool is_open = session_->socket.receive_now(transfer_buffer_);
   libmemcached_socket_.send(transfer_buffer_, deadline);
   if (!is_open) stop_relaying();
   return !transfer_buffer_.empty();
@@ -202,7 +212,7 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   for (milliseconds remaining = limit; !is_done && !has_stopped_.load();) {
     if (remaining.count() <= 0) throw_no_response(limit);
     std::array poll_entries{pollfd{libmemcached_socket_.get(), POLLIN, 0},
-                            pollfd{server_socket_.descriptor(), POLLIN, 0}};
+                            pollfd{session_->socket.descriptor(), POLLIN, 0}};
     poll(poll_entries.data(), poll_entries.size(), static_cast<int>(remaining.count()));
     if (poll_entries[0].revents != 0)
       is_done = forward_request_bytes(deadline) && until == Until::sent;

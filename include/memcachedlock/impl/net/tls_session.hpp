@@ -44,6 +44,8 @@ class TlsSession {
   [[nodiscard]] std::string take_output();
 
   [[nodiscard]] bool is_established() const noexcept { return is_established_; }
+  /// Whether a new session would use the same certificates and key.
+  [[nodiscard]] bool has_current_files(const TlsOptions& tls) const;
   [[nodiscard]] CertificateExpiry certificate_expiry() const;
 
  private:

@@ -212,6 +212,11 @@ std::string TlsSession::take_output() {
   return bytes;
 }
 
+bool TlsSession::has_current_files(const TlsOptions& tls) const {
+  const CheckedOpenSslScope openssl_scope;
+  return SSL_get_SSL_CTX(ssl_.get()) == tls_context(tls, openssl_scope).get();
+}
+
 CertificateExpiry TlsSession::certificate_expiry() const {
   const CheckedOpenSslScope openssl_scope;
   const auto* const chain = SSL_get0_verified_chain(ssl_.get());

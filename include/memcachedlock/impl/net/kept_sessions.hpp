@@ -1,0 +1,60 @@
+// Keeps the TLS sessions whose requests have timed out, so that the next connections continue them.
+// Otherwise, the handshakes that follow a short stall would cause more timeouts, and keep both
+// sides overloaded (PROTOCOL.md, "Rules of kept sessions").
+#pragma once
+
+#include <list>
+#include <memory>
+#include <string>
+
+#include "../platform/mutex.hpp"
+#include "socket.hpp"
+
+namespace memcachedlock::detail {
+
+/// A TLS connection to one address of a server, whose handshake may be unfinished.
+struct ServerSession {
+  ServerSession(const ServerAddress& peer, const TlsOptions& tls, std::chrono::milliseconds limit)
+      : address(peer.host), socket(peer, tls, limit, RawSocket::Handshake::later) {}
+  /// Ends the connection even if a forked child has a copy of the descriptor.
+  ~ServerSession();
+
+  const std::string address;
+  RawSocket socket;
+  Clock::time_point kept_since = Clock::now();
+};
+
+/// The kept sessions of one connection pool. Invariant: none of them has sent part of a command.
+/// Thread-safe.
+class KeptSessions {
+ public:
+  using Session = std::unique_ptr<ServerSession>;
+
+  /// Keeps references to its first two arguments.
+  KeptSessions(const ServerAddress& server, const ClientOptions& options, TlsOptions tls)
+      : server_(server), options_(options), tls_(std::move(tls)) {}
+
+  /// Returns an established session that owes no response. Before it opens a new one, it reduces
+  /// the kept sessions to `max_kept`. Throws Failure, at the latest after `connect_timeout`.
+  [[nodiscard]] Session connect(std::size_t max_kept);
+  /// Takes a session that may owe responses, or null. Returns whether it was kept.
+  bool keep(Session session) noexcept;
+  void close_older_than(Clock::time_point time);
+
+ private:
+  [[nodiscard]] Session take();
+  [[nodiscard]] Session make_ready(Session session, Clock::time_point deadline);
+  bool close_all_if_unreachable(const ServerSession& session);
+  void store(Session session);
+  /// Returns how the response to the marker ends.
+  std::string send_marker(RawSocket& socket) const;
+  void skip_late_responses(RawSocket& socket, Clock::time_point deadline) const;
+
+  const ServerAddress& server_;
+  const ClientOptions& options_;
+  const TlsOptions tls_;
+  Mutex mutex_;
+  std::list<Session> sessions_ MCL_GUARDED_BY(mutex_);
+};
+
+}  // namespace memcachedlock::detail

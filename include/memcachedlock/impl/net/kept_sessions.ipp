@@ -1,0 +1,137 @@
+#include "kept_sessions.hpp"
+
+#include <fmt/format.h>
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+
+#include "../base/failure.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
+#include "resolver.hpp"
+
+namespace memcachedlock::detail {
+
+ServerSession::~ServerSession() { shutdown(socket.descriptor(), SHUT_RDWR); }
+
+KeptSessions::Session KeptSessions::connect(std::size_t max_kept) {
+  std::chrono::milliseconds time_left = options_.connect_timeout;
+  const auto deadline = Clock::now() + time_left;
+  while (Session session = take()) {
+    try {
+      return make_ready(std::move(session), deadline);
+    } catch (const Failure& failure) {
+      if (failure.kind == Failure::Kind::timeout) throw;
+      time_left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
+    }
+  }
+
+  // Close the newest sessions, because an overloaded server serves the oldest ones first.
+  if (const MutexLock lock(mutex_); sessions_.size() > max_kept) sessions_.resize(max_kept);
+  const ServerAddress peer{reachable_address(server_.host, server_.port, time_left), server_.port};
+  const auto handshake_deadline = Clock::now() + time_left;
+  return make_ready(std::make_unique<ServerSession>(peer, tls_, time_left), handshake_deadline);
+}
+
+/// Prefers a session on which the server has responded. A silent one is awaited only briefly,
+/// because a TCP proxy acknowledges our bytes even if its own connection is dead.
+KeptSessions::Session KeptSessions::take() {
+  constexpr std::chrono::seconds max_awaited_silence{2};
+  if (const MutexLock lock(mutex_); sessions_.empty()) return nullptr;
+  const auto addresses = resolve_cached(server_.host, options_.connect_timeout).addresses;
+
+  const MutexLock lock(mutex_);
+  sessions_.remove_if([&](const Session& session) {
+    return std::ranges::count(addresses, session->address) == 0 ||
+           session->socket.has_event(POLLRDHUP) || !session->socket.tls().has_current_files(tls_);
+  });
+  const auto has_response = [](const Session& session) {
+    return session->socket.has_event(POLLIN);
+  };
+  const auto may_be_awaited = [&](const Session& session) {
+    // Behind a memcached proxy, one hung node would block the keys of all others.
+    if (options_.best_effort && session->socket.tls().is_established()) return false;
+    return Clock::now() < session->kept_since + max_awaited_silence;
+  };
+  auto chosen = std::ranges::find_if(sessions_, has_response);
+  if (chosen == sessions_.end()) chosen = std::ranges::find_if(sessions_, may_be_awaited);
+  if (chosen == sessions_.end()) return nullptr;
+
+  Session session = std::move(*chosen);
+  sessions_.erase(chosen);
+  return session;
+}
+
+KeptSessions::Session KeptSessions::make_ready(Session session, Clock::time_point deadline) try {
+  RawSocket& socket = session->socket;
+  // A waiting handshake has nothing to send, so only a keepalive reveals a replaced host.
+  socket.set_keepalive(std::chrono::seconds(1));
+  socket.tls().is_established() ? skip_late_responses(socket, deadline)
+                                : socket.perform_handshake(deadline);
+  socket.set_keepalive(idle_keepalive_time);
+  return session;
+} catch (Failure& failure) {
+  session->socket.set_keepalive(idle_keepalive_time);
+  failure.was_session_kept =
+      failure.kind == Failure::Kind::timeout && !close_all_if_unreachable(*session);
+  if (failure.was_session_kept) store(std::move(session));
+  throw;
+}
+
+bool KeptSessions::keep(Session session) noexcept try {
+  const NoCancellation no_cancellation;
+  if (!session) return false;
+  session->kept_since = Clock::now();
+  if (close_all_if_unreachable(*session)) return false;
+  // The response shows take() that the server has recovered, even if no other response is owed.
+  send_marker(session->socket);
+  store(std::move(session));
+  return true;
+} catch (const std::exception&) {  // The connection is broken, or memory is exhausted.
+  return false;
+}
+
+/// Each of the other sessions would need a timeout to find that the host is gone.
+bool KeptSessions::close_all_if_unreachable(const ServerSession& session) {
+  const bool is_unreachable = session.socket.is_unacknowledged();
+  if (is_unreachable) close_older_than(Clock::time_point::max());
+  return is_unreachable;
+}
+
+void KeptSessions::store(Session session) {
+  const MutexLock lock(mutex_);
+  sessions_.push_back(std::move(session));
+}
+
+void KeptSessions::close_older_than(Clock::time_point time) {
+  const MutexLock lock(mutex_);
+  sessions_.remove_if([&](const Session& session) { return session->kept_since < time; });
+}
+
+/// Deletes a name that is never stored. memcached echoes the random number, which no earlier
+/// response or stored value can contain.
+std::string KeptSessions::send_marker(RawSocket& socket) const {
+  std::string opaque = fmt::format(" O{:016x}\r\n", random_bits());
+  try {
+    socket.send(fmt::format("md {}^sync{}", options_.prefix, opaque), Clock::now());
+  } catch (const Failure& failure) {  // Even a timeout is final, because a part may have been sent.
+    throw Failure(Failure::Kind::disconnected, failure.what());
+  }
+  return opaque;
+}
+
+void KeptSessions::skip_late_responses(RawSocket& socket, Clock::time_point deadline) const try {
+  const std::string marker = send_marker(socket);
+  for (std::string text; !text.ends_with(marker);) {
+    text.erase(0, text.size() - std::min(text.size(), marker.size()));
+    // A server or proxy without meta commands reports an error or closes the connection.
+    if (!socket.receive(text, deadline) || text.find("ERROR") != std::string::npos)
+      throw Failure(Failure::Kind::disconnected, connection_closed_message);
+  }
+} catch (const Failure& failure) {
+  if (failure.kind == Failure::Kind::timeout) throw_no_response(options_.connect_timeout);
+  throw;
+}
+
+}  // namespace memcachedlock::detail
