@@ -30,7 +30,7 @@ struct PoolShortage {
 };
 
 /// Thread-safe. Waiting threads get connections in FIFO order.
-class ConnectionPool {
+class ConnectionPool final : private HandshakeThrottle::Listener {
  public:
   class PooledConnection;
   static constexpr std::chrono::seconds pause_after_failure{1};
@@ -40,6 +40,7 @@ class ConnectionPool {
   /// is null if new connections need neither a TLS handshake nor authentication.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options,
                  std::size_t max_connections, HandshakeThrottle* handshake_throttle);
+  ~ConnectionPool();
 
   /// Returns an idle or new connection, or nullopt if none became available within `limit`. Does
   /// not contact the server.
@@ -81,6 +82,11 @@ class ConnectionPool {
   std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
   [[nodiscard]] bool may_open_connection() const MCL_REQUIRES(mutex_);
   std::optional<ConnectionOrPermit> try_reserve_new_connection() MCL_REQUIRES(mutex_);
+  [[nodiscard]] HandshakeThrottle::Priority handshake_priority() const MCL_REQUIRES(mutex_);
+  /// Returns the first time after `tried_at` at which a delay of new connections ends, or max().
+  [[nodiscard]] Clock::time_point next_chance_to_open(Clock::time_point tried_at) const
+      MCL_REQUIRES(mutex_);
+  void on_handshake_end() noexcept override;
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Hands the connection to the thread that has waited longest, or adds it to the idle list. A
   /// null `connection` means that the borrower has closed it.

@@ -17,6 +17,11 @@ ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions
       handshake_throttle_(handshake_throttle) {
   if (auto tls = tls_options_for(address, options))
     sessions_.emplace(address, options, *std::move(tls));
+  if (handshake_throttle_ != nullptr) handshake_throttle_->add_listener(*this);
+}
+
+ConnectionPool::~ConnectionPool() {
+  if (handshake_throttle_ != nullptr) handshake_throttle_->remove_listener(*this);
 }
 
 std::size_t ConnectionPool::size() {
@@ -62,18 +67,31 @@ bool ConnectionPool::is_exhausted() {
   return idle_connections_.empty() && !may_open_connection();
 }
 
+/// The lease renewal thread is exempt from the handshake limit, because after a server restart it
+/// must reclaim the erased locks before other clients acquire them.
+HandshakeThrottle::Priority ConnectionPool::handshake_priority() const {
+  using Priority = HandshakeThrottle::Priority;
+  if (Scheduler::has_role(Scheduler::Role::renewing)) return Priority::urgent;
+  return connection_count_ > 0 ? Priority::optional : Priority::normal;
+}
+
+Clock::time_point ConnectionPool::next_chance_to_open(Clock::time_point tried_at) const {
+  const auto if_later = [&](Clock::time_point time) {
+    return time > tried_at ? time : Clock::time_point::max();
+  };
+  const auto pause_end = if_later(no_new_connections_until_);
+  if (handshake_throttle_ == nullptr) return pause_end;
+  return std::min(pause_end, if_later(handshake_throttle_->earliest_begin(handshake_priority())));
+}
+
 /// Returns permission to open a new connection, or nullopt if the pool may not grow now or too many
-/// TLS or SASL handshakes are in progress. The lease renewal thread is exempt from the handshake
-/// limit, because after a server restart it must reclaim the erased locks before other clients
-/// acquire them.
+/// TLS or SASL handshakes are in progress.
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection() {
   if (!may_open_connection()) return std::nullopt;
   ConnectionOrPermit connection_or_permit;
   if (handshake_throttle_ != nullptr) {
-    using Priority = HandshakeThrottle::Priority;
-    const Priority priority = connection_count_ > 0 ? Priority::optional : Priority::normal;
-    connection_or_permit.handshake_permit = handshake_throttle_->try_begin(
-        Scheduler::has_role(Scheduler::Role::renewing) ? Priority::urgent : priority, Clock::now());
+    connection_or_permit.handshake_permit =
+        handshake_throttle_->try_begin(handshake_priority(), Clock::now());
     if (!connection_or_permit.handshake_permit) return std::nullopt;
   }
   ++connection_count_;
@@ -89,25 +107,28 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     idle_connections_.pop_back();
     return idle_connection;
   }
+  auto tried_at = Clock::now();
   std::optional<ConnectionOrPermit> connection_or_permit = try_reserve_new_connection();
   if (connection_or_permit) return connection_or_permit;
 
   Waiter self;
   const auto own_position = waiters_.insert(waiters_.end(), &self);
-  while (!connection_or_permit && Clock::now() < limit.end()) {
-    // Nothing wakes the waiters when `no_new_connections_until_` passes or another connection
-    // finishes its handshake, although either may allow a new connection. The first waiter
-    // therefore polls for these events.
-    constexpr std::chrono::milliseconds recheck_interval{2};
-    const bool should_poll =
-        own_position == waiters_.begin() && connection_count_ < max_connections_;
-    self.wakeup.wait_until(mutex_, should_poll ? Clock::now() + recheck_interval : limit.end());
+  while (!connection_or_permit && tried_at < limit.end()) {
+    const bool is_first = own_position == waiters_.begin();
+    self.wakeup.wait_until(
+        mutex_, is_first ? std::min(limit.end(), next_chance_to_open(tried_at)) : limit.end());
     if (self.connection) return ConnectionOrPermit{std::move(self.connection)};
+    tried_at = Clock::now();
     connection_or_permit = try_reserve_new_connection();
   }
   waiters_.erase(own_position);
   wake_first_waiter();
   return connection_or_permit;
+}
+
+void ConnectionPool::on_handshake_end() noexcept {
+  const MutexLock lock(mutex_);
+  wake_first_waiter();
 }
 
 void ConnectionPool::wake_first_waiter() {

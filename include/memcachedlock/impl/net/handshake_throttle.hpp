@@ -3,6 +3,7 @@
 
 #include <chrono>
 #include <memory>
+#include <vector>
 
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
@@ -35,12 +36,28 @@ class HandshakeThrottle {
     optional  ///< Like `normal`, but also waits after a successful handshake.
   };
 
+  /// Is told when a handshake has ended, so that it can wake a thread that waits for a permit.
+  class Listener {
+   public:
+    virtual void on_handshake_end() noexcept = 0;
+
+   protected:
+    ~Listener() = default;
+  };
+  void add_listener(Listener& listener);
+  void remove_listener(Listener& listener) noexcept;
+
+  /// Returns when the delays for this priority end. A handshake in flight may take longer.
+  [[nodiscard]] Clock::time_point earliest_begin(Priority priority);
   /// Returns null if the handshake must wait.
   [[nodiscard]] Permit try_begin(Priority priority, Clock::time_point now);
   void note_timeout(Clock::time_point now);
   void note_success(Clock::time_point start_time, Clock::time_point now);
 
  private:
+  // Listeners run without `mutex_`, because they call try_begin() under their own mutexes.
+  Mutex listeners_mutex_;
+  std::vector<Listener*> listeners_ MCL_GUARDED_BY(listeners_mutex_);
   Mutex mutex_;
   unsigned handshakes_in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.

@@ -7,15 +7,34 @@
 namespace memcachedlock::detail {
 
 void HandshakeThrottle::ReleasePermit::operator()(HandshakeThrottle* throttle) const noexcept {
-  const MutexLock lock(throttle->mutex_);
-  --throttle->handshakes_in_flight_;
+  {
+    const MutexLock lock(throttle->mutex_);
+    --throttle->handshakes_in_flight_;
+  }
+  const MutexLock lock(throttle->listeners_mutex_);
+  for (Listener* const listener : throttle->listeners_) listener->on_handshake_end();
+}
+
+void HandshakeThrottle::add_listener(Listener& listener) {
+  const MutexLock lock(listeners_mutex_);
+  listeners_.push_back(&listener);
+}
+
+void HandshakeThrottle::remove_listener(Listener& listener) noexcept {
+  const MutexLock lock(listeners_mutex_);
+  std::erase(listeners_, &listener);
+}
+
+Clock::time_point HandshakeThrottle::earliest_begin(Priority priority) {
+  const MutexLock lock(mutex_);
+  if (priority == Priority::optional) return std::max(backoff_until_, next_optional_handshake_at_);
+  return priority == Priority::normal ? backoff_until_ : Clock::time_point{};
 }
 
 HandshakeThrottle::Permit HandshakeThrottle::try_begin(Priority priority, Clock::time_point now) {
+  if (now < earliest_begin(priority)) return nullptr;
   const MutexLock lock(mutex_);
-  if (priority != Priority::urgent && (handshakes_in_flight_ > 0 || now < backoff_until_))
-    return nullptr;
-  if (priority == Priority::optional && now < next_optional_handshake_at_) return nullptr;
+  if (priority != Priority::urgent && handshakes_in_flight_ > 0) return nullptr;
   ++handshakes_in_flight_;
   return Permit(this);
 }
