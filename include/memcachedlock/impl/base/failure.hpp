@@ -56,6 +56,14 @@ class ServerReplaced final : public ServersDiffer {
   using ServersDiffer::ServersDiffer;
 };
 
+/// Thrown when a request times out, with the details that the restart watch needs.
+class RequestTimeout final : public Unavailable {
+ public:
+  explicit RequestTimeout(const Unavailable& error) : Unavailable(error) {}
+  bool is_connect_timeout = false;  ///< See RetryDecision.
+  bool was_session_kept = false;    ///< See Failure.
+};
+
 /// Thrown when a proxy cannot reach the node that stores one of the request's keys. The proxy and
 /// its other nodes are still usable.
 class NodeUnavailable final : public Unavailable {
