@@ -137,6 +137,38 @@ TEST(ShortenedTimeout, AfterASlowConnectDoesNotStopThePoolFromGrowing) {
   }
 }
 
+TEST(ConnectionPool, ShrinksToOneConnectionAfterABurst) {
+  sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  const auto connections_opened_by = [&](int threads) {
+    const long before = server.counted({"total_connections"});
+    server.pause(500ms);
+    std::vector<std::jthread> readers;
+    for (int count = 0; count < threads; ++count)
+      readers.emplace_back([&] { EXPECT_FALSE(mcl::inspect(client, "key")); });
+    readers.clear();
+    return server.counted({"total_connections"}) - before;
+  };
+  EXPECT_EQ(connections_opened_by(8), 8);
+  sim::sleep(29s);
+  EXPECT_EQ(connections_opened_by(8), 0);
+  sim::sleep(31s);
+  EXPECT_EQ(connections_opened_by(1), 0);
+  EXPECT_EQ(connections_opened_by(8), 7);
+}
+
+TEST(StalledServer, IsNotAskedWhetherItHasExited) {
+  sim::Server server;
+  sim::set_name("locks", {server.ip()});
+  mcl::Lock lock(mcl::MemcachedClient("locks:" + std::to_string(server.port())), "key");
+  lock.lock();
+  sim::sleep(2s);
+  const long before = server.counted({"total_connections"});
+  server.pause(10s);
+  sim::sleep(11s);
+  EXPECT_LE(server.counted({"total_connections"}) - before, 11);
+}
+
 TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
   sim::Server server;
   mcl::Lock lock(mcl::MemcachedClient(server.address(), {.connect_timeout = 100ms}), "key");

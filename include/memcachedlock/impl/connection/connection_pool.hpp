@@ -80,6 +80,8 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   /// Waits for an idle connection or for permission to open a new one. Returns nullopt if `limit`
   /// expires first.
   std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
+  /// Closes the connections that have been idle since `time`, except the one to be lent next.
+  void close_unused_since(Clock::time_point time) MCL_REQUIRES(mutex_);
   [[nodiscard]] bool may_open_connection() const MCL_REQUIRES(mutex_);
   std::optional<ConnectionOrPermit> try_reserve_new_connection() MCL_REQUIRES(mutex_);
   [[nodiscard]] HandshakeThrottle::Priority handshake_priority() const MCL_REQUIRES(mutex_);

@@ -99,9 +99,19 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_ne
   return connection_or_permit;
 }
 
+/// The most recently used connection is lent first, so the surplus of a burst collects at the
+/// front.
+void ConnectionPool::close_unused_since(Clock::time_point time) {
+  while (idle_connections_.size() > 1 && idle_connections_.front()->request_sent_at() < time) {
+    idle_connections_.erase(idle_connections_.begin());
+    --connection_count_;
+  }
+}
+
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     const WaitLimit& limit) {
   const MutexLock lock(mutex_);
+  close_unused_since(limit.began - max_idle_time);
   if (!idle_connections_.empty()) {
     ConnectionOrPermit idle_connection{std::move(idle_connections_.back())};
     idle_connections_.pop_back();
