@@ -24,7 +24,7 @@ pqxx::result exec_write(pqxx::nontransaction& work, const std::string& sql) {
   } catch (const pqxx::broken_connection& error) {
     throw pqxx::in_doubt_error(error.what());
   } catch (const pqxx::sql_error& error) {
-    // A TCP timeout has no SQLSTATE. Some subclasses lack it too, but the server has sent those.
+    // A TCP timeout has no SQLSTATE. Server errors that lack one have their own subclasses.
     const auto& state = error.sqlstate();
     const bool is_timeout = state.empty() && typeid(error) == typeid(pqxx::sql_error);
     // Class 08 is a connection exception, and 57P is a shutdown.

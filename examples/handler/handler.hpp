@@ -126,7 +126,7 @@ class AccountHandler {
     const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
     if (!sql) return false;
     const auto& state = sql->sqlstate();
-    // Subclasses such as serialization_failure can lack it too, but the server has sent those.
+    // libpqxx also omits the SQLSTATE of some server errors, but those have their own subclasses.
     if (state.empty()) return typeid(*sql) == typeid(pqxx::sql_error);
     return state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
   }

@@ -51,14 +51,14 @@ class ClosedConnection : public testing::TestWithParam<bool> {
   const LocalServer server{server_arguments()};
 };
 
-TEST_P(ClosedConnection, DoesNotHideTheLossOfAContendedLock) {
-  mcl::Lock first(new_client(), "key", {.timeout = 1h, .mode = mcl::Mode::shared});
-  mcl::Lock second(new_client(), "key", {.timeout = 1h, .mode = mcl::Mode::shared});
-  first.lock();
-  second.lock();
+TEST_P(ClosedConnection, DoesNotHideABrokenLock) {
+  mcl::Lock lock(new_client(), "key", {.timeout = 1h});
+  lock.lock();
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  lock.lock();
   break_lock();
   await_idle_timeout();
-  EXPECT_EQ(second.release(), mcl::Release::lost);
+  EXPECT_EQ(lock.release(), mcl::Release::lost);
 }
 
 INSTANTIATE_TEST_SUITE_P(Tls, ClosedConnection, testing::Bool());

@@ -19,13 +19,15 @@ class CheckedRelease : public testing::TestWithParam<int> {
   mcl::LockSet hold_with_waiters(sim::Time time, const std::string& address) {
     mcl::LockSet set(mcl::MemcachedClient(address), keys, {.timeout = 60s});
     set.lock();
-    for (const std::string& key : keys) append(key, " ?other.1:x:3600000:0:0:1:-:-@elsewhere:1:1");
+    add_waiters();
     EXPECT_TRUE(set.extend());
     sim::sleep(time);
     return set;
   }
-  void append(const std::string& key, const std::string& text) const {
-    server.ask(fmt::format("append memcachedlock:{} 0 0 {}\r\n{}", key, text.size(), text));
+  void add_waiters() const {
+    const std::string text = " ?other.1:x:3600000:0:0:1:-:-@elsewhere:1:1";
+    for (const std::string& key : keys)
+      server.ask(fmt::format("append memcachedlock:{} 0 0 {}\r\n{}", key, text.size(), text));
   }
   void delete_records() const {
     for (const std::string& key : keys) server.ask("delete memcachedlock:" + key);
@@ -74,6 +76,41 @@ TEST_P(CheckedRelease, ReportsNoLossIfItsResponseIsCut) {
   proxy.arm({.fault = FaultProxy::Fault::cut_reply});
   EXPECT_EQ(set.release(), mcl::Release::released);
   EXPECT_TRUE(proxy.struck());
+  expect_waiters_to_hold();
+}
+
+TEST_P(CheckedRelease, ReportsALossAlthoughItsConnectionIsReset) {
+  FaultProxy proxy(server.port());
+  mcl::LockSet set = hold_with_waiters(450ms, proxy.address());
+  delete_records();
+  proxy.arm({.fault = FaultProxy::Fault::cut_request});
+  EXPECT_EQ(set.release(), mcl::Release::lost);
+  EXPECT_TRUE(proxy.struck());
+}
+
+TEST_P(CheckedRelease, OfUncontendedKeysReportsNoLossIfItsResponseIsCut) {
+  FaultProxy proxy(server.port());
+  mcl::LockSet set(mcl::MemcachedClient(proxy.address()), keys);
+  set.lock();
+  sim::sleep(450ms);
+  proxy.arm({.fault = FaultProxy::Fault::cut_reply});
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_EQ(server.get("memcachedlock:0"), "");
+}
+
+TEST_P(CheckedRelease, OfAJobReachesAStalledServerAlthoughTheWaiterIsUnknown) {
+  keys.resize(1);
+  sim::Process([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), keys.front());
+    lock.lock();
+    add_waiters();
+    sim::sleep(400ms);
+    server.pause();
+    EXPECT_EQ(lock.release(), mcl::Release::unavailable);
+    sim::this_process::kill();
+  }).join();
+  server.resume();
+  sim::sleep(10ms);
   expect_waiters_to_hold();
 }
 

@@ -80,9 +80,6 @@ class Connection {
   [[nodiscard]] const std::string& peer() const noexcept { return peer_address_; }
   /// Returns libmemcached's TCP socket, or -1 if the socket is not known.
   int descriptor();
-  /// Throws if the server has closed this TCP connection while it was idle. Call it before a write
-  /// whose outcome would be in doubt if the request had to be retried.
-  void throw_if_closed();
   /// Makes the current request fail the next time that it would wait for data from the server. A
   /// response that has already arrived is still read. May be called by any thread.
   void abort_request() noexcept;
@@ -132,6 +129,7 @@ class Connection {
   };
   void set_socket_timeout(std::chrono::milliseconds limit);
   void resolve_and_add_server();
+  void throw_if_closed();
   void request_version();
   /// Calls `write`, which sends up to `size` bytes of commands without waiting for a response. With
   /// TLS, libmemcached writes to a local TlsRelay instead of the server, so this function also

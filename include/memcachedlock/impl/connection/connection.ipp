@@ -25,6 +25,7 @@
 #include <cstring>
 #include <ctime>
 #include <exception>
+#include <utility>
 
 #include "../net/cork.hpp"
 #include "../net/exit_handlers.hpp"
@@ -397,7 +398,8 @@ void Connection::close_with_reset() {
 void Connection::begin(std::chrono::milliseconds limit) {
   if (!was_server_added_to_handle_) resolve_and_add_server();
   if (tls_relay_) tls_relay_->begin();
-  request_sent_at_ = Clock::now();
+  const auto last_used_at = std::exchange(request_sent_at_, Clock::now());
+  if (request_sent_at_ - last_used_at >= std::chrono::seconds(1)) throw_if_closed();
   has_response_ = false;
   set_socket_timeout(limit);
   if (!needs_auth_) return;
@@ -447,8 +449,10 @@ int Connection::descriptor() {
   return descriptor_.value_or(-1);
 }
 
+/// memcached's `idle_timeout` closes connections. A removal that is sent on one would be lost, and
+/// its retry could not tell whether the lock had been broken.
 void Connection::throw_if_closed() {
-  pollfd socket{descriptor(), POLLIN, 0};
+  pollfd socket{descriptor(), POLLRDHUP, 0};
   if (socket.fd >= 0 && poll(&socket, 1, 0) > 0)
     throw Failure(Failure::Kind::disconnected, connection_closed_message);
 }

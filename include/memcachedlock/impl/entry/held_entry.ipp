@@ -36,10 +36,11 @@ Server::Write begin_batched_request(BatchedRelease& release) {
   const HeldEntry& entry = *release.entry;
   entry.mutex.assert_held();
   const Key& key = entry.lock->key;
-  // After the lease, the item may belong to another application, so the read must be awaited.
+  // A deletion leaves no log, so a retried read could not tell it from a loss. After the lease, the
+  // item may belong to another application.
   const bool must_await_read =
-      release.reads_first &&
-      (!entry.lock.server().allows_write_behind_read() || Clock::now() >= entry.until.load());
+      release.reads_first && (!entry.lock.server().allows_write_behind_read() ||
+                              may_delete_record(entry) || Clock::now() >= entry.until.load());
   if (must_await_read || release.was_removal_sent) return {.key = &key};
 
   entry.lock.server().notifier().wake_successors(entry.record, entry.acquisition_id);
@@ -74,8 +75,7 @@ bool finish_batched_request(BatchedRelease& release, const Snapshot& snapshot,
   // If a deletion has succeeded, the append behind it may have reached the next holder's record.
   const bool may_be_next_record = vacated && may_delete_record(entry);
   // The check of a retried request may follow the removal of the first attempt.
-  const bool has_failed_check =
-      is_check && !(release.was_removal_sent && snapshot.is_write_in_doubt);
+  const bool has_failed_check = is_check && state != RemovalResult::State::removed;
   const bool was_lost = state == RemovalResult::State::was_already_gone && !may_be_next_record &&
                         !release.has_passed_check;
   if (vacated)
@@ -142,11 +142,20 @@ Release HeldEntry::release(bool is_exposed) {
 /// removal is appended. The exception is an expired lease: the item may belong to another
 /// application by now, and an append would corrupt it, so the deletion is tried first.
 RemoveBy HeldEntry::removal_method(bool is_exposed) {
-  if (!has_waiter() && is_only_entry()) return RemoveBy::deletion_first;
+  const bool seems_alone = !has_waiter() && is_only_entry();
+  if (seems_alone && !(is_exposed && may_strand_unseen_waiter())) return RemoveBy::deletion_first;
   const auto now = Clock::now();
   if (now >= until.load()) return RemoveBy::deletion_first;
   return is_exposed && needs_check_before_append(now) ? RemoveBy::read_and_append
                                                       : RemoveBy::append;
+}
+
+/// A job does not hear of waiters for its first lock, and may exit before it learns that a stalled
+/// server has rejected its deletion.
+bool HeldEntry::may_strand_unseen_waiter() const {
+  const Server& server = lock.server();
+  return !server.has_released_a_lock() && server.allows_write_behind_read() &&
+         Clock::now() - since > max_unchecked_hold && !can_detect_waiters();
 }
 
 bool HeldEntry::try_release_without_waiting() {

@@ -102,9 +102,12 @@ class EntryRemover {
   /// this process exits after the timeout.
   std::optional<Release> append_behind_read() {
     const Snapshot before = append_removal(/*follows_read=*/true);
-    const auto record = parse_record(before.lock);
-    const bool was_present = record && record->includes(acquisition_id_);
-    if (!was_present && !before.is_write_in_doubt) return Release::lost;
+    // After a retry, the log may show that the first attempt has removed the entry. Without that
+    // proof, report a loss, because a broken lock must not go unnoticed.
+    const auto record = parse_record(before.lock, acquisition_id_);
+    const bool was_present =
+        record && (record->includes(acquisition_id_) || record->was_present_at_release == true);
+    if (!was_present) return Release::lost;
 
     // Only a read that follows the removal shows which waiter must be notified.
     may_have_removed_entry_ = true;

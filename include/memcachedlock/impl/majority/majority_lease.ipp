@@ -10,6 +10,7 @@
 #include "../base/event_buffer.hpp"
 #include "../lease/single_lease.hpp"
 #include "memcachedlock/detail/fence.hpp"
+#include "memcachedlock/detail/messages/mixed_locks.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -76,9 +77,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       if (admission.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const SlotsDiffer&) {
       // An ordinary lock uses only the first server, so our quorum does not exclude its holder.
-      lease_->known_loss_cause =
-          "another client holds the key with an ordinary lock; all users of a key must set the "
-          "same LockOptions::majority";
+      lease_->known_loss_cause = mixed_locks_advice;
       lease_->mark_lost();
       return give_up();
     } catch (const std::exception&) {
