@@ -54,7 +54,7 @@ class KeptSessions {
   const ClientOptions& options_;
   const TlsOptions tls_;
   Mutex mutex_;
-  std::list<Session> sessions_ MCL_GUARDED_BY(mutex_);
+  std::list<Session> sessions_ MCL_GUARDED_BY(mutex_);  // In the order of preference.
 };
 
 }  // namespace memcachedlock::detail

@@ -27,7 +27,6 @@ KeptSessions::Session KeptSessions::connect(std::size_t max_kept) {
     }
   }
 
-  // Close the newest sessions, because an overloaded server serves the oldest ones first.
   if (const MutexLock lock(mutex_); sessions_.size() > max_kept) sessions_.resize(max_kept);
   const ServerAddress peer{reachable_address(server_.host, server_.port, time_left), server_.port};
   const auto handshake_deadline = Clock::now() + time_left;
@@ -39,7 +38,7 @@ KeptSessions::Session KeptSessions::connect(std::size_t max_kept) {
 KeptSessions::Session KeptSessions::take() {
   constexpr std::chrono::seconds max_awaited_silence{2};
   if (const MutexLock lock(mutex_); sessions_.empty()) return nullptr;
-  const auto addresses = resolve_cached(server_.host, options_.connect_timeout).addresses;
+  const auto addresses = recent_addresses(server_.host, options_.connect_timeout);
 
   const MutexLock lock(mutex_);
   sessions_.remove_if([&](const Session& session) {
@@ -102,6 +101,12 @@ bool KeptSessions::close_all_if_unreachable(const ServerSession& session) {
 void KeptSessions::store(Session session) {
   const MutexLock lock(mutex_);
   sessions_.push_back(std::move(session));
+  // Established sessions cost the least, and an overloaded server serves the oldest handshake
+  // first.
+  sessions_.sort([](const Session& left, const Session& right) {
+    return std::pair(!left->socket.tls().is_established(), left->kept_since) <
+           std::pair(!right->socket.tls().is_established(), right->kept_since);
+  });
 }
 
 void KeptSessions::close_older_than(Clock::time_point time) {

@@ -33,12 +33,16 @@ struct DnsResponse : Resolved {
   std::string error = {};  // Why the lookup found no addresses, and how to fix that.
 };
 
+struct CachedResponse : Resolved {
+  Clock::time_point received_at = Clock::now();
+};
+
 /// Caches the last successful DNS response for one name. A forked child inherits the cache.
 class DnsCacheEntry {
  public:
   explicit DnsCacheEntry(std::string host) : host_(std::move(host)) {}
 
-  static std::shared_ptr<const Resolved> cached_response(const std::string& host) {
+  static std::shared_ptr<const CachedResponse> cached_response(const std::string& host) {
     const DnsCacheEntry* const entry =
         all_entries().find([&](const auto& candidate) { return candidate.host_ == host; });
     const MutexLock lock(atfork_mutex);
@@ -47,7 +51,7 @@ class DnsCacheEntry {
   static void store(const std::string& host, const Resolved& response) {
     DnsCacheEntry& entry = all_entries().find_or_add(
         [&](const auto& candidate) { return candidate.host_ == host; }, host);
-    auto new_response = std::make_shared<const Resolved>(response);
+    auto new_response = std::make_shared<const CachedResponse>(CachedResponse{response});
     const MutexLock lock(atfork_mutex);
     entry.response_.swap(new_response);
   }
@@ -60,7 +64,7 @@ class DnsCacheEntry {
   }
 
   const std::string host_;
-  std::shared_ptr<const Resolved> response_ MCL_GUARDED_BY(atfork_mutex);
+  std::shared_ptr<const CachedResponse> response_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 /// Describes a getaddrinfo() failure. When the process is out of descriptors, the resolver reports
@@ -225,6 +229,14 @@ Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit
   } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }
   return {cached_result->addresses, cached_result->canonical_name, /*is_fresh=*/false};
+}
+
+std::vector<std::string> recent_addresses(const std::string& host,
+                                          std::chrono::milliseconds limit) {
+  constexpr std::chrono::milliseconds max_age{400};
+  const auto cached = DnsCacheEntry::cached_response(host);
+  const bool is_recent = cached && Clock::now() < cached->received_at + max_age;
+  return is_recent ? cached->addresses : resolve_cached(host, limit).addresses;
 }
 
 }  // namespace memcachedlock::detail
