@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <gtest/gtest.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sched.h>
 #include <sys/mount.h>
 #include <sys/socket.h>
@@ -230,49 +231,85 @@ bool succeeds_in_five_tries(const std::function<bool()>& measure) {
   return false;
 }
 
-TEST(Names, AHolderPacesTlsHandshakesOnlyWithTheServerThatItWatches) {
+TEST(Names, AHolderPacesItsProbesOnlyWithTheServerThatItWatches) {
   with_names([](const Names& names) -> std::string {
     const Certificates certificates;
     certificates.issue("server", "DNS:" + name);
     LocalServer server(certificates.arguments());
-    std::atomic<int> handshakes = 0;
-    auto proxy = std::make_unique<FaultProxy>(server.port(), port);
-    const auto are_handshakes_paced = [&] {
-      const auto began = std::chrono::steady_clock::now();
-      handshakes = 0;
-      proxy->follow([&](const std::string& request) {
-        constexpr std::string_view client_hello = "\x16\x03\x01";
-        if (request.starts_with(client_hello)) ++handshakes;
-        return std::string();
-      });
-      if (!eventually([&] { return handshakes >= 9; })) throw std::runtime_error("no retries");
-      return std::chrono::steady_clock::now() - began > 5500ms;
+    std::atomic<int> requests = 0;
+    FaultProxy proxy(server.port(), port);
+    proxy.follow([&](const std::string& /*request*/) {
+      ++requests;
+      return std::string();
+    });
+    const auto requests_during_stall = [&] {
+      std::this_thread::sleep_for(2s);  // The holder begins to watch the server.
+      server.pause();
+      requests = 0;
+      std::this_thread::sleep_for(4s);
+      const int count = requests;
+      server.resume();
+      return count;
     };
 
     mcl::ClientOptions options{.restart_window = 0s, .tls = certificates.of_client()};
-    options.connect_timeout = 200ms;
+    options.connect_timeout = 150ms;
     options.operation_timeout = patience;
     mcl::Lock held(mcl::MemcachedClient(name, options), "held", {.timeout = 1h});
     until_answered([&] { held.lock(); });
-    const auto stall = [&] {
-      server.resume();
-      std::this_thread::sleep_for(1s);  // The holder begins to watch the server.
-      server.pause();
-      return are_handshakes_paced();
-    };
-    if (!succeeds_in_five_tries(stall)) return "the stalled server is flooded";
+    if (!succeeds_in_five_tries([&] { return requests_during_stall() <= 6; }))
+      return "the stalled server is flooded";
 
     names.lead_to({"10.0.0.1", "127.0.0.1"});  // The first address has no route.
-    if (!succeeds_in_five_tries(std::not_fn(are_handshakes_paced)))
+    if (!succeeds_in_five_tries([&] { return requests_during_stall() > 7; }))
       return "a new address is tried late";
-
-    names.lead_to({"127.0.0.1"});
-    proxy.reset();  // Closes all connections, as a restart does.
-    proxy = std::make_unique<FaultProxy>(server.port(), port);
-    if (!succeeds_in_five_tries(std::not_fn(are_handshakes_paced)))
-      return "a new server is tried late";
-    server.resume();
     return until_answered([&] { return held.extend(); }) ? "" : "the lock is lost";
+  });
+}
+
+TEST(Names, AKeptSessionDoesNotHideANewAddress) {
+  with_names([](const Names& names) -> std::string {
+    const Certificates certificates;
+    certificates.issue("server", "DNS:" + name);
+    LocalServer server(certificates.arguments());
+    mcl::ClientOptions options{.tls = certificates.of_client()};
+    const mcl::MemcachedClient client(name + ":" + std::to_string(server.port()), options);
+    const auto inspect = [&] { (void)mcl::inspect(client, "key"); };
+    const auto finds_new_address = [&] {
+      names.lead_to({"127.0.0.1"});
+      until_answered(inspect);
+      server.pause();
+      (void)message_of<mcl::Unavailable>(inspect);
+      names.lead_to({"127.0.0.2"});
+      const std::string error = message_of<mcl::Unavailable>(inspect);
+      server.resume();
+      return error.find("nothing is listening") != std::string::npos;
+    };
+    return succeeds_in_five_tries(finds_new_address) ? "" : "the old address is still used";
+  });
+}
+
+TEST(Names, AWaitingHandshakeNoticesThatItsHostWasReplaced) {
+  with_names([](const Names& /*names*/) -> std::string {
+    const Certificates certificates;
+    const sockaddr_in address = loopback(port);
+    const int listener = socket(AF_INET, SOCK_STREAM, 0);
+    if (bind(listener, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0 ||
+        listen(listener, 1) != 0)
+      return "cannot listen";
+    const std::jthread host([&] {
+      const int connection = accept(listener, nullptr, nullptr);
+      close(listener);
+      std::this_thread::sleep_for(300ms);
+      const int on = 1;  // In repair mode, close() sends no packet.
+      setsockopt(connection, IPPROTO_TCP, TCP_REPAIR, &on, sizeof on);
+      close(connection);
+    });
+    mcl::ClientOptions options{.tls = certificates.of_client()};
+    options.connect_timeout = 20s;
+    const std::string error = message_of<mcl::Unavailable>(
+        [&] { (void)mcl::inspect(mcl::MemcachedClient(name, options), "key"); });
+    return error.find("no response") == std::string::npos ? "" : error;
   });
 }
 

@@ -1,5 +1,6 @@
 // Handshakes lets a client open one expensive connection at a time.
 #include <gtest/gtest.h>
+#include <sys/resource.h>
 
 #include <set>
 #include <thread>
@@ -64,6 +65,28 @@ TEST(Handshakes, AreSharedByThePoolsOfAServer) {
   EXPECT_FALSE(other.borrow({Clock::now(), 5ms}));
   const std::jthread ending([&] { first.reset(); });
   EXPECT_TRUE(other.borrow({Clock::now(), 1min}));
+}
+
+TEST(Handshakes, AreAwaitedWithoutPolling) {
+  const ServerAddress address{"/nonexistent", 0};
+  const ClientOptions options;
+  HandshakeThrottle all;
+  ConnectionPool pool(address, options, 8, &all);
+  const std::jthread other([permit = all.try_begin(Priority::normal, {})]() mutable {
+    std::this_thread::sleep_for(500ms);
+    permit->note_timeout(Clock::now());
+    permit.reset();
+  });
+  const auto sleeps = [] {
+    rusage usage{};
+    getrusage(RUSAGE_THREAD, &usage);
+    return usage.ru_nvcsw;
+  };
+  const auto sleeps_before = sleeps();
+  const WaitLimit limit{Clock::now(), 1min};
+  EXPECT_TRUE(pool.borrow(limit));
+  EXPECT_LT(Clock::now(), limit.end());
+  EXPECT_LT(sleeps() - sleeps_before, 50);
 }
 
 }  // namespace

@@ -1,0 +1,292 @@
+// TLS sessions that outlast the timeout of a request.
+#include <gtest/gtest.h>
+
+#include <random>
+
+#include "net/command_boundary.hpp"
+#include "net/cork.hpp"
+#include "server/server.hpp"
+#include "support/child.hpp"
+#include "support/local_server.hpp"
+#include "support/patient_client.hpp"
+#include "support/tls_front.hpp"
+
+namespace memcachedlock::detail::kept_sessions_test {
+namespace {
+
+using namespace std::chrono_literals;
+using Stall = TlsFront::Stall;
+using Request = std::function<void(Connection&)>;
+
+/// The library refers to `options`, so a test can shorten a timeout only while it expects one.
+class KeptSession : public testing::Test {
+ protected:
+  KeptSession() { memcached.ask("set probe 0 0 5\r\nfresh"); }
+
+  static bool read_probe(Connection& connection) {
+    const Snapshot snapshot = connection.write_and_read({.key = "probe"});
+    return snapshot.lock && snapshot.lock->value == "fresh";
+  }
+  [[nodiscard]] bool is_served() { return server->execute({}, read_probe); }
+  void expect_timeout() {
+    options.connect_timeout = 500ms;
+    EXPECT_THROW(server->execute({}, read_probe, 500ms), Unavailable);
+    options.connect_timeout = ::patience;
+  }
+  void time_out_established_session() {
+    EXPECT_TRUE(is_served());
+    front.stall(Stall::response);
+    expect_timeout();
+  }
+  void use_two_connections() {
+    EXPECT_TRUE(
+        server->execute({}, [&](Connection& first) { return read_probe(first) && is_served(); }));
+  }
+
+  const Certificates certificates;
+  const LocalServer memcached;
+  TlsFront front{certificates, memcached.port()};
+  const ServerAddress address{"127.0.0.1", static_cast<std::uint16_t>(front.port)};
+  ClientOptions options =
+      patient_client(address.to_string(), {.tls = certificates.of_client()}).options();
+  std::unique_ptr<Server> server = std::make_unique<Server>(address, options);
+};
+
+TEST_F(KeptSession, AndTheIdleOnesNeedNoNewHandshake) {
+  use_two_connections();
+  time_out_established_session();
+  front.resume();
+  std::this_thread::sleep_for(2s);  // The pool may grow again, and silent sessions are not awaited.
+  use_two_connections();
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, OutlastsARequestThatIsAbortedAfterItsResponse) {
+  EXPECT_TRUE(is_served());
+  const auto slow_request = [](Connection& /*connection*/) {
+    std::this_thread::sleep_for(300ms);
+    return true;
+  };
+  EXPECT_TRUE(server->execute({}, slow_request, 1ms) && is_served());
+  EXPECT_EQ(front.accepted, 1);
+}
+
+TEST_F(KeptSession, OfTheBinaryProtocolIsOnlyAnUnfinishedHandshake) {
+  options.protocol = Protocol::binary;
+  front.stall(Stall::handshakes);
+  expect_timeout();
+  front.resume();
+  time_out_established_session();
+  EXPECT_EQ(front.accepted, 1);
+  EXPECT_TRUE(eventually([&] { return front.open_connections() == 0; }));
+  EXPECT_TRUE(is_served());
+}
+
+TEST_F(KeptSession, CausesNoBackoff) {
+  HandshakeThrottle throttle;
+  ConnectionPool pool(address, options, 1, &throttle);
+  front.stall(Stall::handshakes);
+  options.connect_timeout = 500ms;
+  EXPECT_THROW(pool.borrow({}).value().begin(1s), Failure);
+  EXPECT_EQ(throttle.earliest_begin(HandshakeThrottle::Priority::normal), Clock::time_point{});
+}
+
+TEST_F(KeptSession, IsReplacedIfTheServerLacksTheMarker) {
+  front.has_meta_commands = false;
+  time_out_established_session();
+  front.resume();
+  EXPECT_TRUE(is_served());
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, IsReplacedIfTheServerHasRespondedToItsHandshakeAndClosedIt) {
+  front.stall(Stall::handshakes);
+  expect_timeout();
+  front.resume();
+  std::this_thread::sleep_for(200ms);
+  front.close_connections();
+  EXPECT_TRUE(is_served());
+}
+
+TEST_F(KeptSession, IsReplacedAfterTheClientCertificate) {
+  time_out_established_session();
+  front.resume();
+  certificates.issue("client", "DNS:renewed");
+  EXPECT_TRUE(is_served());
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, RequiresThatTheHostAcknowledgesItsBytes) {
+  use_two_connections();
+  front.forget_connections();
+  expect_timeout();
+  use_two_connections();
+
+  // Once a kept session goes unacknowledged, the other one costs no further timeout.
+  time_out_established_session();
+  front.resume();
+  std::this_thread::sleep_for(200ms);
+  front.forget_connections();
+  expect_timeout();
+  EXPECT_TRUE(is_served());
+}
+
+TEST_F(KeptSession, ThatStaysSilentIsNotAwaitedForLong) {
+  time_out_established_session();
+  std::this_thread::sleep_for(2s);
+  EXPECT_TRUE(is_served());
+  EXPECT_EQ(front.open_connections(), 2);
+}
+
+TEST_F(KeptSession, IsNotAwaitedInBestEffortModeAndCountsTowardThePool) {
+  options.best_effort = true;
+  options.connections = 1;
+  time_out_established_session();
+  EXPECT_TRUE(is_served());
+  EXPECT_TRUE(eventually([&] { return front.open_connections() == 1; }));
+}
+
+TEST_F(KeptSession, Expires) {
+  ConnectionPool pool(address, options, 1, nullptr);
+  if (auto pooled = pool.borrow({})) {
+    pooled->begin(::patience);
+    EXPECT_TRUE(read_probe(**pooled) && pooled->keep_session());
+  }
+  EXPECT_EQ(front.open_connections(), 1);
+  (void)pool.borrow({Clock::now() + 31s});
+  EXPECT_TRUE(eventually([&] { return front.open_connections() == 0; }));
+}
+
+TEST_F(KeptSession, IsNotUsedByAChildAndEndsWithItsClient) {
+  time_out_established_session();
+  const pid_t child = in_child(
+      [&] { return is_served() && eventually([&] { return !memcached.get("done").empty(); }); });
+  EXPECT_TRUE(eventually([&] { return front.accepted == 2; }));
+  server.reset();
+  EXPECT_TRUE(eventually([&] { return front.open_connections() == 1; }));
+  memcached.ask("set done 0 0 1\r\n1");
+  EXPECT_TRUE(ended_well(child));
+}
+
+TEST_F(KeptSession, NeedsCompleteCommands) {
+  const std::string write = "append k 0 0 4 noreply\r\n\r\n\r\n\r\n";
+  const std::string request = write + "gets k\r\n";
+  KeptSessions sessions(address, options, tls_options_for(address, options).value());
+  for (std::size_t size = 1; size <= request.size(); ++size) {
+    std::atomic<std::uint16_t> port = 0;
+    TlsRelay relay(sessions.connect(0), options, [&] { return port.load(); });
+    RawSocket libmemcached({"127.0.0.1", relay.port()}, std::nullopt, ::patience);
+    port = socket_endpoint(getsockname, libmemcached.descriptor()).port;
+    relay.begin();
+    ASSERT_TRUE(eventually([&] { return relay.has_accepted_connection(); }));
+    relay.forward_request([&] { libmemcached.send(request.substr(0, size), Clock::now()); },
+                          TlsRelay::Until::sent, ::patience);
+    EXPECT_EQ(relay.release_session() != nullptr, size == write.size() || size == request.size())
+        << size;
+  }
+}
+
+TEST(CommandBoundary, IsFoundHoweverTheStreamIsSplit) {
+  for (unsigned seed = 0; seed < 300; ++seed) {
+    std::mt19937 random(seed);
+    std::string stream;
+    std::set<std::size_t> boundaries{0};
+    for (int count = 0; count < 20; ++count) {
+      std::string value;
+      while (random() % 4 != 0) value += std::array{"\r\n", "add k 0 0 9", " "}.at(random() % 3);
+      const std::string size = " k 0 1800000000 " + std::to_string(value.size());
+      const std::string data = "\r\n" + value + "\r\n";
+      const std::array<std::vector<std::string>, 5> commands{{{"add", size, " noreply", data},
+                                                              {"append", size, data},
+                                                              {"cas", size, " 77", data},
+                                                              {"gets 1 2 3 4 5\r\n"},
+                                                              {"stats \r\n"}}};
+      for (const std::string& part : commands.at(random() % commands.size())) stream += part;
+      boundaries.insert(stream.size());
+    }
+
+    CommandBoundary boundary;
+    for (std::size_t position = 0; position < stream.size();) {
+      const std::string part = stream.substr(position, random() % (2 + seed));
+      boundary.add(part);
+      position += part.size();
+      ASSERT_EQ(boundary.is_reached(), boundaries.contains(position)) << "seed " << seed;
+    }
+  }
+}
+
+class LateResponse : public KeptSession, public testing::WithParamInterface<Stall> {
+ protected:
+  /// Sends a request as Server does, but without a deadline that could abort it before it is sent.
+  void attempt(const Request& request, std::chrono::milliseconds limit) {
+    auto pooled = pool.borrow({}).value();
+    try {
+      pooled.begin(limit);
+      request(*pooled);
+      if (limit == ::patience) return pooled.keep();
+    } catch (const Failure& failure) {
+      ASSERT_TRUE(failure.kind == Failure::Kind::timeout && limit != ::patience) << failure.what();
+    }
+    pooled.keep_session();
+  }
+
+  /// Calls `time_out` with a stall at each byte in turn, and then checks the next response.
+  void stall_at_every_byte(const std::function<void()>& time_out) {
+    for (std::size_t byte = 0, misses = 0; misses < 20 && !HasFailure(); ++stalls) {
+      attempt([&](Connection& next) { EXPECT_TRUE(read_probe(next)) << byte; }, ::patience);
+      front.stall(GetParam(), byte);
+      time_out();
+      // On a loaded machine, the request can time out before it reaches that byte.
+      if (!front.has_stalled) std::this_thread::sleep_for(5ms);
+      front.resume();
+      misses = front.has_stalled ? 0 : misses + 1;
+      byte += front.has_stalled ? 1U : 0U;
+    }
+  }
+
+  ConnectionPool pool{address, options, 1, nullptr};
+  int stalls = 0;
+};
+
+TEST_P(LateResponse, NeverAnswersAnotherRequest) {
+  using enum ItemCommand;
+  ItemWrite write{.key = "k",
+                  .log_ops = " -1",
+                  .value = "\r\nEND\r\nMN\r\nNF O0000000000000000\r\n",
+                  .cas = {1}};
+  const auto send_write = [&](Connection& connection) { (void)connection.write_and_read(write); };
+  const auto test = [&](const Request& request) {
+    stall_at_every_byte([&] {
+      memcached.ask("set k 0 0 " + std::to_string(write.value.size()) + "\r\n" + write.value);
+      attempt(request, 1ms);
+    });
+  };
+  for (const ItemCommand command :
+       {read, add, append, append_or_add, cas, remove, remove_or_append}) {
+    write.command = command;
+    test(send_write);
+  }
+  write.follows_read = true;
+  test(send_write);
+  test([&](Connection& connection) { connection.send_without_reply(write); });
+  test([&](Connection& connection) { connection.compare_and_swap("k", "new", 0, write.cas); });
+  test([&](Connection& connection) { connection.compare_and_delete("k", write.cas); });
+  test([](Connection& connection) { connection.remove("k"); });
+  test([](Connection& connection) { connection.read_clock(); });
+  test([](Connection& connection) { connection.read_settings(); });
+
+  // The marker's own exchange can time out too.
+  stall_at_every_byte([&] {
+    attempt([](Connection& /*connection*/) {}, 1ms);
+    options.connect_timeout = 2ms;
+    attempt(send_write, 1ms);
+    options.connect_timeout = ::patience;
+  });
+  EXPECT_GT(stalls, 800);
+  EXPECT_LT(front.accepted, stalls / 4);
+}
+
+INSTANTIATE_TEST_SUITE_P(Direction, LateResponse, testing::Values(Stall::request, Stall::response));
+
+}  // namespace
+}  // namespace memcachedlock::detail::kept_sessions_test
