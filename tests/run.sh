@@ -78,6 +78,7 @@ stage_torture() {
   tests/torture.sh 10 "$RANDOM" datagrams
   tests/torture.sh 12 "$RANDOM" moves
   tests/torture.sh 10 "$RANDOM" majority
+  tests/torture.sh 15 "$RANDOM" tls
   tests/store_torture.sh 15
 }
 # The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.
@@ -98,10 +99,12 @@ stage_prebuild() {
 stage_tsan() {
   build tsan all
   ctest --preset tsan -E "$of_one_thread|$of_no_sanitizer"
+  PRESET=tsan tests/torture.sh 15 "$RANDOM" tls
 }
 stage_asan() {
   build asan all
   ctest --preset asan -E "Simulation.replay|$of_no_sanitizer"
+  PRESET=asan tests/torture.sh 15 "$RANDOM" tls
   tests/fuzz/run.sh 15
   build release simulation_test
   tests/simulation/replay_test.sh build/{release,asan}/tests/simulation/simulation_test

@@ -5,4 +5,4 @@ set -euo pipefail
 # shellcheck source=tests/torture/prepare.sh
 source "$(dirname "$0")/torture/prepare.sh"
 prepare store_torture
-build/release/tests/store_torture "$seconds" "$seed"
+build/"$preset"/tests/store_torture "$seconds" "$seed"

@@ -1,13 +1,14 @@
 // Workers in several processes acquire and release locks, and record what they see. Meanwhile a
 // nemesis disturbs the workers, the servers and the network. Afterwards the history is checked.
 //
-//   torture SECONDS SEED DIRECTORY [datagrams|moves|majority]
+//   torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls]
 //       Prints the faults and the results, and exits with 1 if a promise was broken.
 //       `datagrams`: only datagrams are disturbed, which leaves time for more locks. No key that a
 //       client waits for may be free for longer than a lease.
 //       `moves`: all faults, while the server list changes again and again. The process that moves
 //       it dies at any of its steps. Workers start with the old list, the new one, or the next.
 //       `majority`: all faults, and every key is that of a MajorityLock.
+//       `tls`: TLS, short network timeouts and frequent stalls. No response may be misread.
 //   torture worker SERVERS SEED FILE MODE            started for each worker
 //   torture mover SERVERS TO                         started for each move
 #include <fcntl.h>
@@ -26,6 +27,7 @@
 #include <fstream>
 #include <map>
 #include <memory>
+#include <optional>
 #include <random>
 #include <regex>
 #include <stdexcept>
@@ -35,6 +37,7 @@
 
 #include "history.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
@@ -55,6 +58,7 @@ constexpr milliseconds max_lease{1'500};
 constexpr milliseconds max_wait{1'500};
 constexpr milliseconds patient_wait{30'000};  // if only datagrams are disturbed
 constexpr milliseconds request_limit{200};
+constexpr milliseconds tls_request_limit{60};
 constexpr milliseconds max_stop{2'500};
 // How much longer than its limit a wait may take: requests under way, a stop of the process, a busy
 // machine.
@@ -81,6 +85,18 @@ T pick(Random& random, T low, T high) {
 std::atomic<bool> ending{false};
 std::atomic<bool> outdated{false};  // this worker's server list is
 
+std::atomic<bool> expects_only_timeouts{false};
+
+/// A stall can cause only timeouts, so any other error shows that a response was misread.
+void check_error(std::string_view text) {
+  const auto has = [&](std::string_view part) { return text.find(part) != std::string_view::npos; };
+  const bool is_timeout =
+      has("no response") || has("were in use") || has("cannot connect to itself");
+  if (!expects_only_timeouts || is_timeout) return;
+  std::fprintf(stderr, "VIOLATION unexpected error: %s\n", std::string(text).c_str());
+  std::abort();
+}
+
 /// Writes the history. Each line is one write(), so that it survives a SIGKILL.
 class Writer : public mcl::Observer {
  public:
@@ -101,6 +117,8 @@ class Writer : public mcl::Observer {
     if (write(fd_, text.data(), text.size()) < 0) std::abort();
   }
   void on_event(const mcl::Event& event) override {
+    if (event.kind == mcl::EventKind::unavailable || event.kind == mcl::EventKind::servers_differ)
+      check_error(event.detail);
     if (event.kind == mcl::EventKind::lost) {
       line('X', std::to_string(getpid()), std::string(event.key), event.token.to_string(), now());
     }
@@ -202,6 +220,8 @@ class Worker {
       if (got) lock.unlock();  // unprotected, or its lease has ended
     } catch (const mcl::ServersDiffer&) {
       outdated = true;
+    } catch (const mcl::ServerError& error) {
+      check_error(error.what());
     } catch (const mcl::Error&) {
     }
     writer_.line('F', id, now());
@@ -310,6 +330,8 @@ class Worker {
       held = pick(random_, 0, 3) == 0 ? set.try_lock() : set.try_lock_for(limit);
     } catch (const mcl::ServersDiffer&) {
       outdated = true;
+    } catch (const mcl::ServerError& error) {
+      check_error(error.what());
     } catch (const mcl::Error&) {
     }
     const std::int64_t time = now();
@@ -406,7 +428,13 @@ int run_worker(const char* addresses, unsigned seed, const char* file, const std
   options.connect_timeout = request_limit;
   options.restart_window = max_lease;
   options.observer = writer;
-  if (seed % 2 == 1) options.protocol = mcl::Protocol::binary;
+  if (mode == "tls") {
+    options.tls = mcl::tls_from_environment();
+    options.operation_timeout = options.connect_timeout = tls_request_limit;
+    expects_only_timeouts = true;
+  }
+  // Only the text protocol continues established TLS sessions.
+  if (seed % (options.tls ? 4 : 2) == 1) options.protocol = mcl::Protocol::binary;
   spoil_datagrams(seed % 3 == 0 ? 1'000 : 300, seed);
   const mcl::MemcachedClient client(addresses, options);
   std::vector<std::thread> threads;
@@ -443,8 +471,16 @@ class Nemesis {
         mode_(mode),
         only_datagrams_(mode == "datagrams"),
         moves_(mode == "moves") {
+    std::vector<std::string> arguments;
+    if (mode == "tls") {
+      arguments = certificates_.emplace().arguments();
+      const mcl::TlsOptions tls = certificates_->of_client();
+      setenv("MEMCACHEDLOCK_TLS_CA", tls.ca_file.c_str(), 1);
+      setenv("MEMCACHEDLOCK_TLS_CERT", tls.certificate_file.c_str(), 1);
+      setenv("MEMCACHEDLOCK_TLS_KEY", tls.key_file.c_str(), 1);
+    }
     for (int i = 0; i < servers; ++i) {
-      servers_.push_back(std::make_unique<LocalServer>());
+      servers_.push_back(std::make_unique<LocalServer>(arguments));
       proxies_.push_back(std::make_unique<FaultProxy>(servers_.back()->port()));
     }
     const auto list = [&](int count, const std::string& host) {
@@ -466,8 +502,10 @@ class Nemesis {
   void torment(std::chrono::seconds time) {
     const auto end = std::chrono::steady_clock::now() + time;
     while (std::chrono::steady_clock::now() < end) {
-      rest(50, 700);
-      if (only_datagrams_) {
+      rest(50, certificates_ ? 200 : 700);
+      if (certificates_) {
+        stall();
+      } else if (only_datagrams_) {
         flood();
       } else {
         strike();
@@ -619,6 +657,22 @@ class Nemesis {
     }
   }
 
+  /// Delays the responses of one server, often just beyond the workers' network timeout.
+  void stall() {
+    const auto index = pick<std::size_t>(random_, 0, servers_.size() - 1);
+    if (pick(random_, 0, 1) == 0) {
+      ++struck_["server stopped"];
+      servers_[index]->pause();
+    } else {
+      ++struck_["replies delayed"];
+      proxies_[index]->arm({.fault = FaultProxy::Fault::delay_reply,
+                            .pause = tls_request_limit * pick(random_, 5, 15) / 10});
+    }
+    rest(40, 250);
+    servers_[index]->resume();
+    proxies_[index]->heal();
+  }
+
   void strike() {
     LocalServer& server = *servers_[pick<std::size_t>(random_, 0, servers_.size() - 1)];
     FaultProxy& proxy = *proxies_[pick<std::size_t>(random_, 0, proxies_.size() - 1)];
@@ -712,6 +766,7 @@ class Nemesis {
   std::string directory_;
   const std::string mode_;
   const bool only_datagrams_;
+  std::optional<Certificates> certificates_;
   std::vector<std::unique_ptr<LocalServer>> servers_;
   std::vector<std::unique_ptr<FaultProxy>> proxies_;
   const bool moves_;
@@ -734,8 +789,8 @@ int main(int argc, char** argv) try {
   }
   if (argc == 4 && words[1] == "mover") return run_mover(argv[2], argv[3]);
   const std::string mode = argc == 5 ? words[4] : "";
-  if (argc != 4 && mode != "datagrams" && mode != "moves" && mode != "majority") {
-    std::fprintf(stderr, "usage: torture SECONDS SEED DIRECTORY [datagrams|moves|majority]\n");
+  if (argc != 4 && mode != "datagrams" && mode != "moves" && mode != "majority" && mode != "tls") {
+    std::fprintf(stderr, "usage: torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls]\n");
     return 2;
   }
   const auto seed = static_cast<unsigned>(std::stoul(words[2]));
