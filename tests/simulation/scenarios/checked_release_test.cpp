@@ -98,22 +98,6 @@ TEST_P(CheckedRelease, OfUncontendedKeysReportsNoLossIfItsResponseIsCut) {
   EXPECT_EQ(server.get("memcachedlock:0"), "");
 }
 
-TEST_P(CheckedRelease, OfAJobReachesAStalledServerAlthoughTheWaiterIsUnknown) {
-  keys.resize(1);
-  sim::Process([&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address()), keys.front());
-    lock.lock();
-    add_waiters();
-    sim::sleep(400ms);
-    server.pause();
-    EXPECT_EQ(lock.release(), mcl::Release::unavailable);
-    sim::this_process::kill();
-  }).join();
-  server.resume();
-  sim::sleep(10ms);
-  expect_waiters_to_hold();
-}
-
 TEST_P(CheckedRelease, ReportsNoLossIfItsRemovalIsLateAndRepeated) {
   FaultProxy proxy(server.port());
   mcl::LockSet set = hold_with_waiters(450ms, proxy.address());

@@ -158,7 +158,6 @@ struct HeldEntry {
 
  private:
   [[nodiscard]] RemoveBy removal_method(bool is_exposed) MCL_REQUIRES(mutex);
-  [[nodiscard]] bool may_strand_unseen_waiter() const MCL_REQUIRES(mutex);
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
 

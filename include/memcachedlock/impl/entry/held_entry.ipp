@@ -142,20 +142,11 @@ Release HeldEntry::release(bool is_exposed) {
 /// removal is appended. The exception is an expired lease: the item may belong to another
 /// application by now, and an append would corrupt it, so the deletion is tried first.
 RemoveBy HeldEntry::removal_method(bool is_exposed) {
-  const bool seems_alone = !has_waiter() && is_only_entry();
-  if (seems_alone && !(is_exposed && may_strand_unseen_waiter())) return RemoveBy::deletion_first;
+  if (!has_waiter() && is_only_entry()) return RemoveBy::deletion_first;
   const auto now = Clock::now();
   if (now >= until.load()) return RemoveBy::deletion_first;
   return is_exposed && needs_check_before_append(now) ? RemoveBy::read_and_append
                                                       : RemoveBy::append;
-}
-
-/// A job does not hear of waiters for its first lock, and may exit before it learns that a stalled
-/// server has rejected its deletion.
-bool HeldEntry::may_strand_unseen_waiter() const {
-  const Server& server = lock.server();
-  return !server.has_released_a_lock() && server.allows_write_behind_read() &&
-         Clock::now() - since > max_unchecked_hold && !can_detect_waiters();
 }
 
 bool HeldEntry::try_release_without_waiting() {
