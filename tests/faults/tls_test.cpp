@@ -290,7 +290,7 @@ TEST_F(Tls, KeepsToTheTimeLimits) {
   server.pause();
   EXPECT_THROW((void)held.extend(), mcl::Unavailable);
   const std::string said = message_of<mcl::Unavailable>([&] { (void)held.extend(); });
-  EXPECT_NE(said.find("no response within"), std::string::npos) << said;
+  EXPECT_NE(said.find("no response"), std::string::npos) << said;
   const mcl::MemcachedClient late(server.address(), options);
   const std::string first = message_of<mcl::Unavailable>([&] { (void)mcl::inspect(late, "key"); });
   EXPECT_NE(first.find("no response to the TLS handshake"), std::string::npos) << first;

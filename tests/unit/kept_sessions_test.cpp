@@ -276,6 +276,7 @@ TEST_P(LateResponse, NeverAnswersAnotherRequest) {
   test([](Connection& connection) { connection.read_settings(); });
 
   // The marker's own exchange can time out too.
+  write.command = read;
   stall_at_every_byte([&] {
     attempt([](Connection& /*connection*/) {}, 1ms);
     options.connect_timeout = 2ms;

@@ -26,7 +26,7 @@ struct Failure : std::runtime_error {
     auth_failed           // The server rejected the credentials.
   };
   enum class Phase {
-    connect,    // A new connection had neither a response nor a command for an item.
+    connect,    // The connection was still being set up, so no item was read or written.
     handshake,  // Like `connect`, but the server had accepted the connection, and TLS was not
                 // ready.
     request     // The server may have received a command for an item.

@@ -82,8 +82,9 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
   /// Closes the connections that have been idle since `time`, except the one to be lent next.
   void close_unused_since(Clock::time_point time) MCL_REQUIRES(mutex_);
-  [[nodiscard]] bool may_open_connection() const MCL_REQUIRES(mutex_);
-  std::optional<ConnectionOrPermit> try_reserve_new_connection() MCL_REQUIRES(mutex_);
+  [[nodiscard]] bool may_open_connection(Clock::time_point now) const MCL_REQUIRES(mutex_);
+  std::optional<ConnectionOrPermit> try_reserve_new_connection(Clock::time_point now)
+      MCL_REQUIRES(mutex_);
   [[nodiscard]] HandshakeThrottle::Priority handshake_priority() const MCL_REQUIRES(mutex_);
   /// Returns the first time after `tried_at` at which a delay of new connections ends, or max().
   [[nodiscard]] Clock::time_point next_chance_to_open(Clock::time_point tried_at) const

@@ -57,14 +57,14 @@ PoolShortage ConnectionPool::shortage_since(Clock::time_point began) {
   return {handshake_throttle_ != nullptr ? Kind::handshake_pending : Kind::not_grown};
 }
 
-bool ConnectionPool::may_open_connection() const {
-  return connection_count_ < max_connections_ && (connection_count_ == opening_connection_count_ ||
-                                                  Clock::now() >= no_new_connections_until_);
+bool ConnectionPool::may_open_connection(Clock::time_point now) const {
+  return connection_count_ < max_connections_ &&
+         (connection_count_ == opening_connection_count_ || now >= no_new_connections_until_);
 }
 
 bool ConnectionPool::is_exhausted() {
   const MutexLock lock(mutex_);
-  return idle_connections_.empty() && !may_open_connection();
+  return idle_connections_.empty() && !may_open_connection(Clock::now());
 }
 
 /// The lease renewal thread is exempt from the handshake limit, because after a server restart it
@@ -86,12 +86,13 @@ Clock::time_point ConnectionPool::next_chance_to_open(Clock::time_point tried_at
 
 /// Returns permission to open a new connection, or nullopt if the pool may not grow now or too many
 /// TLS or SASL handshakes are in progress.
-std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection() {
-  if (!may_open_connection()) return std::nullopt;
+std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_new_connection(
+    Clock::time_point now) {
+  if (!may_open_connection(now)) return std::nullopt;
   ConnectionOrPermit connection_or_permit;
   if (handshake_throttle_ != nullptr) {
     connection_or_permit.handshake_permit =
-        handshake_throttle_->try_begin(handshake_priority(), Clock::now());
+        handshake_throttle_->try_begin(handshake_priority(), now);
     if (!connection_or_permit.handshake_permit) return std::nullopt;
   }
   ++connection_count_;
@@ -118,7 +119,7 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     return idle_connection;
   }
   auto tried_at = Clock::now();
-  std::optional<ConnectionOrPermit> connection_or_permit = try_reserve_new_connection();
+  std::optional<ConnectionOrPermit> connection_or_permit = try_reserve_new_connection(tried_at);
   if (connection_or_permit) return connection_or_permit;
 
   Waiter self;
@@ -128,8 +129,9 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     self.wakeup.wait_until(
         mutex_, is_first ? std::min(limit.end(), next_chance_to_open(tried_at)) : limit.end());
     if (self.connection) return ConnectionOrPermit{std::move(self.connection)};
-    tried_at = Clock::now();
-    connection_or_permit = try_reserve_new_connection();
+    // A pause that ends just after the limit must not start a second wait for a hung server.
+    tried_at = std::min(Clock::now(), limit.end());
+    connection_or_permit = try_reserve_new_connection(tried_at);
   }
   waiters_.erase(own_position);
   wake_first_waiter();

@@ -36,7 +36,8 @@ class HandshakeThrottle {
     optional  ///< Like `normal`, but also waits after a successful handshake.
   };
 
-  /// Is told when a handshake has ended, so that it can wake a thread that waits for a permit.
+  /// A listener is notified when a handshake has ended, so that it can wake a thread that waits for
+  /// a permit.
   class Listener {
    public:
     virtual void on_handshake_end() noexcept = 0;

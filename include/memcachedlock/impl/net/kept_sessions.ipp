@@ -91,7 +91,7 @@ bool KeptSessions::keep(Session session) noexcept try {
   return false;
 }
 
-/// Each of the other sessions would need a timeout to find that the host is gone.
+/// Each of the other sessions would need a timeout to find that the host is unreachable.
 bool KeptSessions::close_all_if_unreachable(const ServerSession& session) {
   const bool is_unreachable = session.socket.is_unacknowledged();
   if (is_unreachable) close_older_than(Clock::time_point::max());
