@@ -33,7 +33,7 @@ set(CPACK_DEBIAN_PROGRAM_PACKAGE_NAME memcachedlock)
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_SECTION utils)
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_DEPENDS
   "${CPACK_DEBIAN_LIBRARY_PACKAGE_NAME} (= ${package_version})")
-set(CPACK_DEBIAN_PROGRAM_PACKAGE_SUGGESTS memcached)
+set(CPACK_DEBIAN_PROGRAM_PACKAGE_SUGGESTS "jq, memcached")
 set(CPACK_COMPONENT_PROGRAM_DESCRIPTION "${common}
 .
 This package contains the command-line tool, which runs a command under a

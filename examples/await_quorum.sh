@@ -2,6 +2,7 @@
 # await_quorum.sh [DNS_SECONDS [OPTION...]]: waits until majority locks can tolerate the loss of any one server in
 # MEMCACHEDLOCK_SERVERS. DNS_SECONDS is how long clients may cache a server's old address (default: 30). Needs jq.
 # Each OPTION, such as --prefix=shop:, is passed to memcachedlock.
+# The script exits with status 2 on a configuration error, and otherwise never gives up.
 set -eu
 dns_seconds=${1:-30}
 case $dns_seconds in *[!0-9]* | 0?*) echo "usage: $0 [DNS_SECONDS [OPTION...]]" >&2 && exit 2 ;; esac
@@ -10,14 +11,35 @@ if ! memcachedlock "$@" doctor --json | jq -ne 'input | length >= 3' >/dev/null;
   echo "$0: cannot find the three servers that majority locks need" >&2 && exit 2
 fi
 
-# The lock starts the restart guard of a server that no client has reached yet. `doctor` can exit with status 0 during
-# a guard, so its JSON decides.
-select_pending='input | map(select(.reachable and .restart_guard == null | not).server) | join(", ")'
-until memcachedlock "$@" run await-quorum --majority --lease 5s --wait 1m -- sleep 1 &&
-  pending=$(memcachedlock "$@" doctor --json | jq -nr "$select_pending") && [ -z "$pending" ]; do
-  echo "waiting for ${pending:-a quorum}" >&2
-  sleep 2
-done
+# Other clients may still have the old address, and their restart guards can end up to 5 s later.
+settle_seconds=$((dns_seconds + 5))
+began=$(date +%s)
+say() { echo "after $(($(date +%s) - began)) s: $1" >&2; }
 
-# Other clients may still have the old address, and their guards can end up to 5 s later.
-sleep $((dns_seconds + 5))
+# is_ready MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
+is_ready() {
+  min_uptime=$1 status=0
+  shift
+  # The lock starts the restart guard of a server that no client has reached yet.
+  output=$(memcachedlock "$@" run await-quorum --majority --lease 5s --wait 5s -- sleep 1 2>&1) || status=$?
+  case $status in 64 | 76) say "cannot continue: $output" && exit 2 ;; esac
+
+  # `doctor` can exit with status 0 during a restart guard, so its JSON decides.
+  report=$(memcachedlock "$@" doctor --json) || true
+  errors='.findings[] | select(.severity == "error").text'
+  fatal=$(printf %s "$report" |
+    jq -nr "input[] | .server + \": \" + ($errors | select(contains(\" is unavailable: \") | not))") || return 1
+  [ -z "$fatal" ] || { say "cannot continue because of $fatal" && exit 2; }
+
+  pending=$(printf %s "$report" | jq -nr "input[] | .server + \": \" +
+    (($errors) // .restart_guard // (select(.uptime_s < $min_uptime) | \"it was restarted again\"))") || return 1
+  [ "$status$pending" = 0 ] || { say "waiting for ${pending:-a quorum: $output}" && return 1; }
+}
+
+while :; do
+  until is_ready 0 "$@"; do sleep 5; done
+  say "waiting $settle_seconds s for other clients to reach all servers"
+  sleep $settle_seconds
+  if is_ready $settle_seconds "$@"; then break; fi
+done
+say "any one server may be stopped"

@@ -14,6 +14,8 @@ target_link_libraries(memcachedlock_cli PRIVATE
 
 if(MEMCACHEDLOCK_INSTALL)
   install(TARGETS memcachedlock_cli COMPONENT program)
+  install(PROGRAMS ${PROJECT_SOURCE_DIR}/examples/await_quorum.sh
+    DESTINATION ${CMAKE_INSTALL_DATADIR}/memcachedlock COMPONENT program)
   find_program(GZIP gzip REQUIRED)
   add_custom_command(OUTPUT memcachedlock.1.gz
     COMMAND sh -c "'${GZIP}' -9nc '${CMAKE_CURRENT_SOURCE_DIR}/memcachedlock.1' >memcachedlock.1.gz"

@@ -2,11 +2,13 @@
 #include <gtest/gtest.h>
 
 #include <map>
+#include <sstream>
 #include <string>
 #include <vector>
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
 #include "support/contains.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/patient_client.hpp"
@@ -22,6 +24,48 @@ TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {
   const Ended ended = run_at(tunnel.address(), {"doctor"});
   EXPECT_NE(ended.output.find("tunnel"), std::string::npos) << ended.output;
   EXPECT_EQ(ended.output.find("to start one"), std::string::npos) << ended.output;
+}
+
+TEST_F(Cli, DoctorSuggestsAServerWithTheClientsKindOfTls) {
+  const Certificates certificates;
+  server.stop();
+  std::map<std::string, std::string> variables;
+  const auto output = [&] {
+    return Program(command_line(server.address(), {"doctor"}), variables).wait().output;
+  };
+  EXPECT_TRUE(contains(output(), "-u nobody\n"));
+  variables["MEMCACHEDLOCK_TLS_CA"] = certificates.file("ca.pem");
+  EXPECT_TRUE(contains(output(), "-Z -o ssl_chain_cert=server.pem,ssl_key=server.key\n"));
+  variables["MEMCACHEDLOCK_TLS_CERT"] = certificates.file("client.pem");
+  variables["MEMCACHEDLOCK_TLS_KEY"] = certificates.file("client.key");
+  EXPECT_TRUE(contains(output(), "ssl_verify_mode=2"));
+}
+
+TEST_F(Cli, DoctorRejectsAServerThatIsFullForOneSizeOfRecord) {
+  for (const std::size_t size : {100U, 160U, 400U}) {
+    const LocalServer small({"-M", "-m", "2", "-I", "512k"});
+    EXPECT_LT(run_at(small.address(), {"doctor"}).status, 2);
+    std::ostringstream commands;
+    for (int number = 10'000; number < 30'000; ++number)
+      commands << "set " << number << " 0 0 " << size << " noreply\r\n"
+               << std::string(size, 'x') << "\r\n";
+    (void)small.ask(commands.str() + "stats reset", "RESET");
+    const Ended full = run_at(small.address(), {"doctor"});
+    EXPECT_EQ(full.status, 2) << size;
+    EXPECT_TRUE(contains(full.output, "give it more memory"));
+  }
+}
+
+TEST_F(Cli, DoctorRejectsAServerWithoutCompareAndSwapThatHidesItsSettings) {
+  const LocalServer no_cas({"-C"});
+  FaultProxy proxy(no_cas.port());
+  proxy.follow([](std::string& request) {
+    if (request.starts_with("stats settings")) request = "unknown\r\n";
+    return std::string();
+  });
+  const Ended ended = run_at(proxy.address(), {"doctor"});
+  EXPECT_EQ(ended.status, 2);
+  EXPECT_TRUE(contains(ended.output, "without -C"));
 }
 
 TEST_F(Cli, DoctorSaysOnceThatItAssumesTheDefaultRestartWindow) {

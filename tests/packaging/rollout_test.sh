@@ -3,20 +3,32 @@
 # SCRIPT as await_quorum.sh and PROGRAM as memcachedlock. Runs under with_three_servers.sh.
 set -euo pipefail
 PATH=$(dirname "$2"):$PATH
-read -r a b _ <<<"$SERVER_PIDS"
+read -r a b c <<<"$SERVER_PIDS"
 trap 'kill $(jobs -rp) 2>/dev/null || true' EXIT
-start() { memcached -M -F -u root -U 0 -p 0 -s "$WORK/$1.sock" & }
+start() { memcached -M -F -u root -U 0 -p 0 -s "$WORK/$1.sock" "${@:2}" & }
 lock() { memcachedlock --request-timeout 20s run job --majority --lease 5s "$@" -- true; }
 
 memcachedlock --request-timeout 20s run first --lease 5s --wait 1m -- true
 if "$1" 0 --servers "$WORK/a.sock,$WORK/b.sock"; then exit 1; fi
 start d
+start no_cas -C
+stops() { "$1" 0 "${@:2}" && return 1 || [ $? = 2 ]; }
+stops "$1" --servers "$WORK/a.sock,$WORK/b.sock,$WORK/d.sock"
+stops "$1" --servers "$WORK/a.sock,$WORK/b.sock,$WORK/no_cas.sock" --prefix=other:
+
 kill -KILL "$a"
-"$1" 0 &
+"$1" 0 2>"$WORK/log" &
 waiting=$!
 # A script that ignored this server would now finish before its guard does.
 sleep 15
 start a
+# A server that fails during the last sleep must be noticed.
+await_log() { until tail -1 "$WORK/log" | grep -q "$1"; do kill -0 $waiting && sleep 0.1 || exit 1; done; }
+await_log 'for other clients'
+grep -q 'waiting for .*a.sock: .* more' "$WORK/log"
+kill -STOP "$c"
+await_log 'c.sock is unavailable'
+kill -CONT "$c"
 wait $waiting
 kill -KILL "$b"
 lock --no-wait

@@ -1,7 +1,10 @@
-// Reads the server settings that `doctor` needs and that Diagnosis, whose layout is fixed, lacks.
+// Finds the facts about a server that `doctor` needs and that Diagnosis, whose layout is fixed,
+// lacks.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
+
+#include <string>
 
 namespace memcachedlock {
 class MemcachedClient;
@@ -14,5 +17,10 @@ namespace memcachedlock::detail {
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_setting_on(const MemcachedClient& client,
                                                       const ServerAddress& address,
                                                       const char* name);
+
+/// Stores and deletes temporary items of the sizes that locks need. Returns an error message if
+/// that fails, and otherwise an empty string.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::string find_storage_problem(const MemcachedClient& client,
+                                                                    const ServerAddress& address);
 
 }  // namespace memcachedlock::detail

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <vector>
 
 #include "../base/failure.hpp"
@@ -257,6 +258,33 @@ bool detail::is_setting_on(const MemcachedClient& client, const ServerAddress& a
                            const char* name) {
   Server& server = Cluster::of(client).server_at(address);
   return text_stat(optional_statistics(server, "settings"), name) == "yes";
+}
+
+std::string detail::find_storage_problem(const MemcachedClient& client,
+                                         const ServerAddress& address) try {
+  // memcached runs out of memory separately for each size class. Larger sizes are not tested,
+  // because the first item of a class reserves 1 MB for good.
+  constexpr std::array<std::size_t, 11> sizes{0, 20, 45, 75, 110, 155, 210, 280, 370, 480, 620};
+  constexpr std::time_t ttl_seconds = 10;
+  Server& server = Cluster::of(client).server_at(address);
+  const std::string& prefix = client.options().prefix;
+  const Key key =
+      *Key::from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
+  for (const std::size_t size : sizes) {
+    const Connection::Write write{.key = key.item(),
+                                  .command = Connection::Command::add,
+                                  .value = std::string(size, 'x'),
+                                  .expiry = ttl_seconds};
+    const auto item = server.write_and_read_items({&write, 1}, {}).front().lock;
+    if (!item)
+      return server.name() +
+             " is unavailable: it does not store new items; give it more memory (-m)";
+    if (item->cas.id == 0) throw_no_cas(server, key);
+    (void)server.compare_and_delete(key, item->cas);
+  }
+  return {};
+} catch (const Error& error) {
+  return error.what();
 }
 
 Traffic traffic(const MemcachedClient& client, const ServerAddress& address) {
