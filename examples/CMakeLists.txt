@@ -34,6 +34,7 @@ foreach(name IN ITEMS deadline first_lock guard keys long_work majority member o
     worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
+memcachedlock_example(billing billing.cpp libpqxx PkgConfig::PQXX)
 memcachedlock_example(callbacks callbacks.cpp "Boost 1.77" Boost::headers)
 memcachedlock_example(catalog catalog/main.cpp SQLite ${sqlite_target})
 memcachedlock_example(event_loop event_loop.cpp "Boost 1.77" Boost::headers)

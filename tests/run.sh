@@ -57,7 +57,7 @@ stage_compatibility() {
   ctest --preset release -R '^Compatibility'
 }
 stage_manual() {
-  build release "examples/all memcachedlock_cli cache_and_jobs_test service_test version_column_test handler_test"
+  build release "examples/all memcachedlock_cli billing_test cache_and_jobs_test service_test version_column_test handler_test"
   ctest --preset release -R "$manual_tests" -j 6
 }
 stage_cost() {

@@ -1,0 +1,167 @@
+// A billing service that keeps working while one of three lock servers is down or restarting.
+// MEMCACHEDLOCK_SERVERS and the TLS variables describe those servers, and variables such as PGHOST
+// name the database.
+#include <chrono>
+#include <condition_variable>
+#include <cstdio>
+#include <functional>
+#include <mutex>
+#include <pqxx/pqxx>
+#include <random>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "handler/connection_pool.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "memcachedlock/postgres.hpp"
+
+using namespace std::chrono_literals;
+
+/// Share one instance among all threads of a process.
+class Billing {
+ public:
+  /// Collects a charge, and must time out well within a lease. No fencing token protects this call,
+  /// so the provider must treat the charge's id as an idempotency key.
+  using Provider = std::function<void(const std::string& id, long cents)>;
+  static constexpr unsigned provider_slots = 4;
+  static constexpr long credit_limit_cents = 100'000;
+
+  Billing(memcachedlock::MemcachedClient client, const std::string& database, Provider provider,
+          std::chrono::seconds lease = 60s)
+      : client_(std::move(client)),
+        pool_(database, 16),
+        provider_(std::move(provider)),
+        lease_(lease) {}
+
+  /// Call this until it succeeds before you accept requests, because new servers first have a
+  /// restart guard. The lock is shared, so processes do not fail each other's checks.
+  [[nodiscard]] bool is_ready() const try {
+    return memcachedlock::Lock(client_, "ready", options("readiness")).try_lock_shared();
+  } catch (const memcachedlock::Unavailable&) {
+    return false;
+  }
+  [[nodiscard]] memcachedlock::WorkerStatus leader_status() const { return leader_.status(); }
+
+  /// Returns an HTTP status. After 429 or 503, retry with backoff and the same id.
+  int charge(const std::string& id, int account, long cents) try {
+    if (cents <= 0) return 400;
+    if (!record(id, account, cents)) return 402;
+    return collect(id, cents, 500ms) ? 200 : 202;  // After 202, the leader collects the charge.
+  } catch (const memcachedlock::Overloaded&) {
+    return 429;
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "status 503: %s\n", error.what());
+    return 503;
+  }
+
+ private:
+  [[nodiscard]] memcachedlock::LockOptions options(const char* scope) const {
+    return {.timeout = lease_,
+            .renew = true,
+            .scope = scope,
+            .max_wait = 500ms,
+            .max_hold = 2 * lease_,
+            .majority = true};
+  }
+
+  /// Records the charge unless it exceeds the account's credit limit.
+  bool record(const std::string& id, int account, long cents) {
+    auto account_options = options("accounts");
+    account_options.max_pending = 8;
+    memcachedlock::Lock lock(client_, std::to_string(account), account_options);
+    const std::lock_guard guard(lock);
+
+    ConnectionPool::Loan loan(pool_);
+    pqxx::work work(loan.connection());
+    // fence() locks a row, which a suspended writer must not keep beyond its lease.
+    work.exec(
+        "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '1s'");
+    memcachedlock::fence(work, lock.lease());
+    work.exec("INSERT INTO charges (id, account, cents) VALUES (" + work.quote(id) + ", " +
+              work.quote(account) + ", " + work.quote(cents) + ") ON CONFLICT DO NOTHING");
+    const auto total =
+        work.exec("SELECT sum(cents) FROM charges WHERE account = " + work.quote(account));
+    if (total[0][0].as<long>(0) > credit_limit_cents) return false;
+    work.commit();
+    return true;
+  }
+
+  /// Calls the provider under one of several majority keys, which form a semaphore that survives a
+  /// restart. Returns false if all of them stay locked.
+  bool collect(const std::string& id, long cents, std::chrono::milliseconds max_wait) {
+    thread_local std::minstd_rand random(std::random_device{}());
+    const auto deadline = std::chrono::steady_clock::now() + max_wait;
+    for (auto slot = random(); std::chrono::steady_clock::now() < deadline; ++slot) {
+      memcachedlock::Lock lock(client_, std::to_string(slot % provider_slots), options("provider"));
+      if (std::unique_lock guard(lock, std::try_to_lock); guard) {
+        provider_(id, cents);
+        guard.unlock();
+        ConnectionPool::Loan loan(pool_);
+        pqxx::nontransaction work(loan.connection());
+        work.exec("UPDATE charges SET paid = true WHERE id = " + work.quote(id));
+        return true;
+      }
+      std::this_thread::sleep_for(5ms + 1ms * (random() % 30));  // Jitter separates competitors.
+    }
+    return false;
+  }
+
+  pqxx::result overdue_charges() {
+    ConnectionPool::Loan loan(pool_);
+    return pqxx::nontransaction(loan.connection())
+        .exec(
+            "SELECT id, cents FROM charges WHERE NOT paid AND created < now() - interval '5 s' "
+            "ORDER BY random() LIMIT 100");
+  }
+
+  /// Runs in one process at a time, and collects the charges that requests have left unpaid.
+  void lead(const std::stop_token& stop) {
+    std::mutex mutex;
+    std::unique_lock guard(mutex);
+    std::condition_variable_any timer;
+    while (!timer.wait_for(guard, stop, 1s, [&] { return stop.stop_requested(); })) {
+      try {
+        for (const auto& row : overdue_charges()) {
+          if (stop.stop_requested() || !collect(row[0].c_str(), row[1].as<long>(), 1s)) break;
+        }
+      } catch (const std::exception& error) {  // An uncaught error would end the leadership.
+        std::fprintf(stderr, "cannot collect: %s\n", error.what());
+      }
+    }
+  }
+
+  const memcachedlock::MemcachedClient client_;
+  ConnectionPool pool_;
+  const Provider provider_;
+  const std::chrono::seconds lease_;
+  // The worker comes last, because its thread uses the other members.
+  const memcachedlock::LockedWorker leader_{client_,
+                                            "collector",
+                                            [this](const std::stop_token& stop) { lead(stop); },
+                                            {.timeout = lease_, .majority = true}};
+};
+
+/// Run this once, when you deploy.
+void create_tables(const std::string& database) {
+  pqxx::connection connection(database);
+  pqxx::work work(connection);
+  memcachedlock::create_fence_table(work);
+  work.exec(
+      "CREATE TABLE IF NOT EXISTS charges (id text PRIMARY KEY, account int NOT NULL,"
+      " cents bigint NOT NULL, paid boolean DEFAULT false, created timestamptz DEFAULT now());"
+      "CREATE INDEX IF NOT EXISTS charges_by_account ON charges (account)");
+  work.commit();
+}
+
+int main() {
+  create_tables("");
+  auto options = memcachedlock::options_from_environment();
+  options.connect_timeout = options.operation_timeout = 300ms;
+  options.restart_window = 60s;  // the longest lease
+  Billing billing(
+      memcachedlock::MemcachedClient(memcachedlock::servers_from_environment(), options), "",
+      [](const std::string& id, long cents) { std::printf("%s: %ld cents\n", id.c_str(), cents); });
+  while (!billing.is_ready()) std::this_thread::sleep_for(1s);
+  std::printf("status %d\n", billing.charge("order-1", 7, 2'500));
+}

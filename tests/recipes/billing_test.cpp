@@ -1,0 +1,127 @@
+// Runs the billing example with TLS through a restart and a freeze of its lock servers.
+// The example's headers are included first, so that they stay outside the namespace below.
+#include <gtest/gtest.h>
+
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <condition_variable>
+#include <cstdio>
+#include <functional>
+#include <mutex>
+#include <pqxx/pqxx>
+#include <random>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "handler/connection_pool.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "memcachedlock/postgres.hpp"
+#include "support/certificates.hpp"
+#include "support/local_postgres.hpp"
+#include "support/local_server.hpp"
+
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wreturn-type"
+namespace billing {
+#include "billing.cpp"
+}
+#pragma GCC diagnostic pop
+
+namespace {
+
+using billing::Billing;
+using namespace std::chrono_literals;
+
+class BillingExample : public testing::Test {
+ protected:
+  static constexpr std::chrono::seconds lease{12};
+
+  BillingExample() { billing::create_tables(database.address()); }
+
+  Billing start_instance() {
+    memcachedlock::ClientOptions options{.restart_window = lease, .tls = certificates.of_client()};
+    options.connect_timeout = options.operation_timeout = 300ms;
+    const auto provider = [this](const std::string& id, long /*cents*/) {
+      if (id == "declined once" && !was_declined.exchange(true)) throw std::runtime_error(id);
+      EXPECT_LE(++provider_calls, Billing::provider_slots);
+      std::this_thread::sleep_for(100ms);
+      --provider_calls;
+    };
+    const std::string list =
+        servers[0].address() + "," + servers[1].address() + "," + servers[2].address();
+    return {memcachedlock::MemcachedClient(list, options), database.address(), provider, lease};
+  }
+
+  /// Offers each account four charges, of which three fit into its credit limit.
+  void send_charges(const std::stop_token& stop, Billing& instance) {
+    while (!stop.stop_requested()) {
+      const int number = next_charge++;
+      int status = 0;
+      EXPECT_TRUE(eventually([&] {
+        status =
+            instance.charge(std::to_string(number), number / 4, Billing::credit_limit_cents / 3);
+        return status != 429 && status != 503;
+      }));
+      accepted += status / 100 == 2 ? 1 : 0;
+    }
+  }
+  [[nodiscard]] bool makes_progress() const {
+    return eventually([this, goal = accepted + 30] { return accepted >= goal; });
+  }
+  [[nodiscard]] int count(const std::string& rows) const {
+    pqxx::connection connection(database.address());
+    return pqxx::nontransaction(connection).exec("SELECT count(*) FROM " + rows)[0][0].as<int>();
+  }
+
+  const Certificates certificates;
+  std::array<LocalServer, 3> servers{LocalServer(certificates.arguments()),
+                                     LocalServer(certificates.arguments()),
+                                     LocalServer(certificates.arguments())};
+  const LocalPostgres database;
+  std::atomic<unsigned> provider_calls = 0;
+  std::atomic<bool> was_declined = false;
+  std::atomic<int> next_charge = 0;
+  std::atomic<int> accepted = 0;
+};
+
+TEST_F(BillingExample, KeepsItsLimitsAndItsLeaderThroughARestartAndAFreeze) {
+  std::array instances{start_instance(), start_instance()};
+  const auto is_leading = [](const Billing& instance) {
+    return instance.leader_status().state == memcachedlock::WorkerState::leading;
+  };
+  EXPECT_FALSE(instances[0].is_ready());
+  ASSERT_TRUE(eventually([&] {
+    return std::ranges::all_of(instances, &Billing::is_ready) &&
+           std::ranges::any_of(instances, is_leading);
+  }));
+  const Billing& leader = *std::ranges::find_if(instances, is_leading);
+  const auto failures = leader.leader_status().failures;
+  EXPECT_EQ(instances[0].charge("refund", 0, -1), 400);
+  EXPECT_TRUE(eventually(
+      [&] { return instances[0].charge("declined once", -1, 1) != 200 && was_declined; }));
+
+  std::vector<std::jthread> threads;
+  for (std::size_t number = 0; number < 8; ++number)
+    threads.emplace_back(
+        [&, number](const std::stop_token& stop) { send_charges(stop, instances.at(number % 2)); });
+  std::this_thread::sleep_for(8s);  // The third server's restart guard can end later.
+  servers[0].stop();
+  EXPECT_TRUE(makes_progress());
+  servers[0].start();
+  std::this_thread::sleep_for(lease + 8s);
+  servers[1].pause();
+  EXPECT_TRUE(makes_progress());
+  servers[1].resume();
+  EXPECT_TRUE(makes_progress());
+  threads.clear();
+
+  EXPECT_EQ(accepted, next_charge - next_charge / 4);
+  EXPECT_EQ(count("charges"), accepted + 1);
+  EXPECT_TRUE(eventually([&] { return count("charges WHERE NOT paid") == 0; }));
+  EXPECT_TRUE(is_leading(leader));
+  EXPECT_EQ(leader.leader_status().failures, failures);
+}
+
+}  // namespace
