@@ -1,7 +1,16 @@
 apiVersion: v1
 kind: Service
 metadata: {name: locks}
-spec: {clusterIP: None, selector: {app: locks}, ports: [{port: 11211}]}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # Clients must reach a new server to start its restart guard.
+  selector: {app: locks}
+  ports: [{port: 11211}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: locks}
+spec: {maxUnavailable: 1, selector: {matchLabels: {app: locks}}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -9,7 +18,7 @@ metadata: {name: locks}
 spec:
   serviceName: locks
   replicas: 3
-  minReadySeconds: 120  # the delay between two servers in a rolling update
+  podManagementPolicy: Parallel  # recreates a pod even while another one is down
   selector: {matchLabels: {app: locks}}
   template:
     metadata: {labels: {app: locks}}
@@ -17,10 +26,13 @@ spec:
       containers:
         - name: memcached
           image: memcached:1.6
-          args: ["-M", "-F", "-m", "64"]
+          args: ["-M", "-F", "-m", "64", "-c", "4096", "-o", "idle_timeout=600"]  # for up to 250 processes
+          readinessProbe:  # Updates and drains wait until the server counts toward the quorum again.
+            tcpSocket: {port: 11211}
+            initialDelaySeconds: 120
           resources:  # pods that stay within their requests are evicted last
-            requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 128Mi}
+            requests: {cpu: 100m, memory: 512Mi}
+            limits: {memory: 512Mi}  # Connections need memory in addition to -m, especially with TLS.
           securityContext:
             runAsNonRoot: true
             runAsUser: 11211

@@ -8,6 +8,7 @@
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/certificates.hpp"
+#include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
 #include "support/patient_client.hpp"
@@ -59,6 +60,34 @@ TEST_P(ClosedConnection, DoesNotHideABrokenLock) {
   break_lock();
   await_idle_timeout();
   EXPECT_EQ(lock.release(), mcl::Release::lost);
+}
+
+TEST_P(ClosedConnection, DoesNotAffectIdleHolders) {
+  const auto client = new_client();
+  mcl::Lock renewed(client, "renewed", {.timeout = 12s, .renew = true});
+  mcl::Lock plain(client, "plain", {.timeout = 1h});
+  renewed.lock();
+  plain.lock();
+  std::this_thread::sleep_for(12s);
+  await_idle_timeout();
+  for (mcl::Lock* const lock : {&renewed, &plain}) {
+    EXPECT_FALSE(mcl::Lock(new_client(), lock->key()).try_lock());
+    EXPECT_EQ(lock->release(), mcl::Release::released);
+  }
+}
+
+TEST_P(ClosedConnection, DoesNotSwallowTheUnlockOfAProcessThatExits) {
+  EXPECT_TRUE(ended_well(in_child([&] {
+    mcl::Lock lock(new_client(), "key", {.timeout = 1h});
+    lock.lock();
+    lock.unlock();
+    lock.lock();
+    await_idle_timeout();
+    lock.unlock();
+    _exit(0);
+    return false;
+  })));
+  EXPECT_TRUE(eventually([&] { return !mcl::inspect(new_client(), "key"); }));
 }
 
 INSTANTIATE_TEST_SUITE_P(Tls, ClosedConnection, testing::Bool());

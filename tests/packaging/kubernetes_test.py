@@ -27,8 +27,14 @@ assert {"-M", "-F"} <= set(servers["template"]["spec"]["containers"][0]["args"])
 guide = (pathlib.Path(directory).parent / "guide/high-availability.md").read_text()
 guard = int(re.search(r"renewed leases of (\d+) s", guide)[1])
 dns_cache, poll_interval, clock_error = 30, guard / 6, 5
-assert servers["minReadySeconds"] >= dns_cache + poll_interval + guard + clock_error
-assert f"`minReadySeconds: {servers['minReadySeconds']}`" in guide
+[server] = servers["template"]["spec"]["containers"]
+ready_after = server["readinessProbe"]["initialDelaySeconds"]
+assert ready_after >= dns_cache + poll_interval + guard + clock_error
+assert f"ready only after {ready_after} s" in guide
+assert server["readinessProbe"]["tcpSocket"] == service["ports"][0]
+assert service["publishNotReadyAddresses"] and servers["podManagementPolicy"] == "Parallel"
+assert specs["policy/v1", "PodDisruptionBudget", "locks"] == {"maxUnavailable": 1, "selector": servers["selector"]}
+assert " ".join(server["args"]) in (pathlib.Path(directory).parent / "guide/memcached.md").read_text()
 
 cron = specs["batch/v1", "CronJob", "reports"]
 pod = cron["jobTemplate"]["spec"]["template"]
@@ -39,7 +45,6 @@ assert len(cron["schedule"].split()) == 5
 assert pod["spec"]["restartPolicy"] == "Never"
 assert cron["jobTemplate"]["spec"]["podReplacementPolicy"] == "Failed"
 
-[server] = servers["template"]["spec"]["containers"]
 assert server["resources"]["requests"].keys() == {"cpu", "memory"}
 for context in server["securityContext"], container["securityContext"]:  # the "restricted" Pod Security level
     assert context.pop("runAsUser") > 0
