@@ -11,7 +11,7 @@ using namespace std::chrono_literals;
 
 memcachedlock::MemcachedClient make_client(const std::string& three_servers) {
   auto options = memcachedlock::options_from_environment();  // reads the TLS settings
-  options.connect_timeout = options.operation_timeout = 200ms;
+  options.connect_timeout = options.operation_timeout = 300ms;
   return memcachedlock::MemcachedClient(three_servers, options);
 }
 

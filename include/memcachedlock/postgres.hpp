@@ -107,9 +107,13 @@ inline constexpr const char* postgres_fence_table =
 /// Prefer the overload that takes a Lease, because this one cannot distinguish scopes or prefixes.
 ///
 /// Every writer of the key must call fence() as the first statement of each transaction that writes
-/// under the lock, because data that a READ COMMITTED transaction reads earlier may be stale. If
-/// two holders write concurrently, one of them gets a PostgresConflict. Without a lock the token is
-/// {0, 0}, which is never rejected, so only transaction isolation protects the data.
+/// under the lock, because data that a READ COMMITTED transaction reads earlier may be stale. The
+/// call locks a row until the transaction ends, so set `idle_in_transaction_session_timeout` and
+/// `lock_timeout`. A concurrent holder blocks on that row, and above READ COMMITTED it may then get
+/// a PostgresConflict.
+///
+/// Without a lock the token is {0, 0}, which is never rejected, so only transaction isolation
+/// protects the data.
 ///
 /// If each row has its own key, a token column can replace this call and the fence table, provided
 /// that the transaction is REPEATABLE READ or SERIALIZABLE. See `guide/fences.md` for the SQL.

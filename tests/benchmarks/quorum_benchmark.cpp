@@ -115,7 +115,7 @@ Outcome measure(DelayedNetwork& network, const Servers& servers, const Fault& fa
 
   const auto serve = [&](const Schedule& schedule) {
     network.enter(server_hosts + static_cast<std::size_t>(&schedule - schedules.data()));
-    const auto client = make_client(method == Method::short_timeouts ? 200ms : 1s);
+    const auto client = make_client(method == Method::short_timeouts ? 300ms : 1s);
     schedule.serve([&](const Request& request) {
       const auto work = [&, row = static_cast<std::size_t>(request.row)] {
         if (is_held->at(row).exchange(true)) ++*overlaps;
@@ -143,7 +143,7 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
   network.set_delay(1ms);
   std::optional<Servers> servers;
   fmt::print(
-      "| Fault | Majority lock, 1 s | Majority lock, 200 ms | Redlock |\n|---|---|---|---|\n");
+      "| Fault | Majority lock, 1 s | Majority lock, 300 ms | Redlock |\n|---|---|---|---|\n");
   for (const Fault& fault : std::span(faults).first(brief ? 2 : faults.size())) {
     std::array<std::vector<Outcome>, methods.size()> outcomes;
     for (int round = 0; round < rounds; ++round) {
