@@ -82,6 +82,15 @@ TEST_F(KeptSession, OfTheBinaryProtocolIsOnlyAnUnfinishedHandshake) {
   EXPECT_TRUE(is_served());
 }
 
+TEST_F(KeptSession, IsNotJoinedByAnotherHandshakeJustAfterATimeout) {
+  front.stall(Stall::handshakes);
+  expect_timeout();
+  front.resume();
+  const auto began = Clock::now();
+  use_two_connections();
+  EXPECT_GT(Clock::now() - began, ConnectionPool::pause_after_failure / 2);
+}
+
 TEST_F(KeptSession, CausesNoBackoff) {
   HandshakeThrottle throttle;
   ConnectionPool pool(address, options, 1, &throttle);

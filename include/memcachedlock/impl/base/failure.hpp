@@ -57,7 +57,7 @@ class ServerReplaced final : public ServersDiffer {
 };
 
 /// Thrown when a request times out, with the details that the restart watch needs.
-class RequestTimeout final : public Unavailable {
+class RequestTimeout : public Unavailable {
  public:
   explicit RequestTimeout(const Unavailable& error) : Unavailable(error) {}
   bool is_connect_timeout = false;  ///< See RetryDecision.

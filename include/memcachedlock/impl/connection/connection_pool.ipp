@@ -58,8 +58,10 @@ PoolShortage ConnectionPool::shortage_since(Clock::time_point began) {
 }
 
 bool ConnectionPool::may_open_connection(Clock::time_point now) const {
-  return connection_count_ < max_connections_ &&
-         (connection_count_ == opening_connection_count_ || now >= no_new_connections_until_);
+  // A pause needs a connection to wait for. With TLS, even one that is still being opened counts,
+  // because further handshakes would add to an overload.
+  const bool can_wait = connection_count_ > (sessions_ ? 0 : opening_connection_count_);
+  return connection_count_ < max_connections_ && (!can_wait || now >= no_new_connections_until_);
 }
 
 bool ConnectionPool::is_exhausted() {
