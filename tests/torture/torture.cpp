@@ -90,8 +90,7 @@ std::atomic<bool> expects_only_timeouts{false};
 /// A stall can cause only timeouts, so any other error shows that a response was misread.
 void check_error(std::string_view text) {
   const auto has = [&](std::string_view part) { return text.find(part) != std::string_view::npos; };
-  const bool is_timeout =
-      has("no response") || has("were in use") || has("cannot connect to itself");
+  const bool is_timeout = has("no response") || has("were in use");
   if (!expects_only_timeouts || is_timeout) return;
   std::fprintf(stderr, "VIOLATION unexpected error: %s\n", std::string(text).c_str());
   std::abort();

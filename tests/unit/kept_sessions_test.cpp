@@ -91,6 +91,15 @@ TEST_F(KeptSession, IsNotJoinedByAnotherHandshakeJustAfterATimeout) {
   EXPECT_GT(Clock::now() - began, ConnectionPool::pause_after_failure / 2);
 }
 
+TEST_F(KeptSession, RemembersItsIncarnationAndOutlastsARequestThatSendsNothing) {
+  const std::uint64_t incarnation = server->execute({}, &Connection::read_clock).incarnation();
+  time_out_established_session();
+  front.resume();
+  EXPECT_EQ(server->execute({}, &Connection::incarnation), incarnation);
+  EXPECT_TRUE(is_served());
+  EXPECT_EQ(front.accepted, 1);
+}
+
 TEST_F(KeptSession, CausesNoBackoff) {
   HandshakeThrottle throttle;
   ConnectionPool pool(address, options, 1, &throttle);
@@ -184,8 +193,10 @@ TEST_F(KeptSession, NeedsCompleteCommands) {
   for (std::size_t size = 1; size <= request.size(); ++size) {
     std::atomic<std::uint16_t> port = 0;
     TlsRelay relay(sessions.connect(0), options, [&] { return port.load(); });
+    EXPECT_FALSE(relay.was_reached());
     RawSocket libmemcached({"127.0.0.1", relay.port()}, std::nullopt, ::patience);
     port = socket_endpoint(getsockname, libmemcached.descriptor()).port;
+    EXPECT_TRUE(eventually([&] { return relay.was_reached(); }));
     relay.begin();
     ASSERT_TRUE(eventually([&] { return relay.has_accepted_connection(); }));
     relay.forward_request([&] { libmemcached.send(request.substr(0, size), Clock::now()); },

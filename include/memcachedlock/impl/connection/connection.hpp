@@ -53,9 +53,7 @@ class Connection {
   /// Must be called before the first request if the client uses TLS.
   void use_session(KeptSessions::Session session);
   /// See TlsRelay::release_session(). The connection cannot be used afterward.
-  [[nodiscard]] KeptSessions::Session release_session() noexcept {
-    return tls_relay_ ? tls_relay_->release_session() : nullptr;
-  }
+  [[nodiscard]] KeptSessions::Session release_session() noexcept;
   /// Must be called before each request. `limit` is the timeout for each wait on the socket. The
   /// first call also resolves the host name, within ClientOptions::connect_timeout, and
   /// authenticates with SASL.

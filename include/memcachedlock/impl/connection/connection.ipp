@@ -419,8 +419,15 @@ void Connection::request_version() {
 
 void Connection::use_session(KeptSessions::Session session) {
   peer_address_ = session->address;
+  incarnation_ = session->incarnation;
   tls_relay_ = std::make_unique<TlsRelay>(
       std::move(session), options_, [handle = handle_.get()] { return local_port_of(handle); });
+}
+
+KeptSessions::Session Connection::release_session() noexcept {
+  auto session = tls_relay_ ? tls_relay_->release_session() : nullptr;
+  if (session) session->incarnation = incarnation_;
+  return session;
 }
 
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
@@ -493,8 +500,8 @@ void Connection::fail(int code) {
     throw Failure(*cause);
   const int system_errno = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
-  if (tls_relay_ && !tls_relay_->has_accepted_connection() &&
-      !is_out_of_descriptors(system_errno) && system_errno != EADDRNOTAVAIL) {
+  if (tls_relay_ && !tls_relay_->was_reached() && !is_out_of_descriptors(system_errno) &&
+      system_errno != EADDRNOTAVAIL) {
     throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
                   "this process cannot connect to itself, which TLS support requires; allow TCP "
                   "connections to all ports of 127.0.0.1 in this host's firewall");

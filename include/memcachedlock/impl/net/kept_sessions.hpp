@@ -22,6 +22,8 @@ struct ServerSession {
   const std::string address;
   RawSocket socket;
   Clock::time_point kept_since = Clock::now();
+  /// Connection::incarnation(), which stays valid because no session survives a restart.
+  std::uint64_t incarnation = 0;
 };
 
 /// The kept sessions of one connection pool. Invariant: none of them has sent part of a command.

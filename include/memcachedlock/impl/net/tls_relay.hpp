@@ -52,6 +52,8 @@ class TlsRelay {
   [[nodiscard]] bool has_accepted_connection() const noexcept {
     return has_accepted_connection_.load();
   }
+  /// Whether a connection has arrived, even if the relay thread was too busy to accept it.
+  [[nodiscard]] bool was_reached();
 
   enum class Until { sent, responded };
   /// The maximum payload of a TLS record, in bytes. A request passed to forward_request() must not
@@ -103,6 +105,7 @@ class TlsRelay {
   std::optional<Failure> failure_;  // Immutable once has_stopped_ is set.
   std::atomic<bool> has_accepted_connection_{false};
   std::atomic<bool> has_stopped_{false};
+  bool was_contacted_ MCL_GUARDED_BY(mutex_) = false;
   bool is_thread_running_ MCL_GUARDED_BY(mutex_) = false;
   Clock::time_point earliest_thread_exit_ MCL_GUARDED_BY(mutex_){};
   std::thread thread_;

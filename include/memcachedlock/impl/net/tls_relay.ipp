@@ -77,6 +77,13 @@ void TlsRelay::stop_and_join() noexcept {
   if (thread_.joinable()) thread_.join();
 }
 
+bool TlsRelay::was_reached() {
+  if (has_accepted_connection()) return true;
+  const MutexLock lock(mutex_);
+  pollfd listener{listener_.get(), POLLIN, 0};
+  return was_contacted_ || poll(&listener, 1, 0) > 0;
+}
+
 void TlsRelay::stop_relaying() noexcept {
   has_stopped_.store(true);
   shutdown(libmemcached_socket_.get(), SHUT_RDWR);
@@ -148,6 +155,7 @@ void TlsRelay::accept_libmemcached() {
                                   SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (accepted_fd < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
   Descriptor accepted_socket(accepted_fd);
+  was_contacted_ = true;
   // get_libmemcached_port_() returns this value while libmemcached is not connected.
   constexpr auto not_connected_port = std::numeric_limits<std::uint16_t>::max();
   const std::uint16_t port = ntohs(peer.sin_port);
