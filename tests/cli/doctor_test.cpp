@@ -42,7 +42,7 @@ TEST_F(Cli, DoctorSuggestsAServerWithTheClientsKindOfTls) {
 }
 
 TEST_F(Cli, DoctorRejectsAServerThatIsFullForOneSizeOfRecord) {
-  for (const std::size_t size : {100U, 160U, 400U}) {
+  for (const std::size_t size : {100U, 160U, 400U, 1200U}) {
     const LocalServer small({"-M", "-m", "2", "-I", "512k"});
     EXPECT_LT(run_at(small.address(), {"doctor"}).status, 2);
     std::ostringstream commands;
@@ -54,6 +54,20 @@ TEST_F(Cli, DoctorRejectsAServerThatIsFullForOneSizeOfRecord) {
     EXPECT_EQ(full.status, 2) << size;
     EXPECT_TRUE(contains(full.output, "give it more memory"));
   }
+}
+
+TEST_F(Cli, DoctorTestsOnlySizesInUseAndEvictsNothing) {
+  const LocalServer evicting(std::vector<std::string>{"-m", "64"});
+  const LocalServer rejecting({"-M", "-m", "64"});
+  const auto count_writes = [](const LocalServer& checked) {
+    for (const std::size_t size : {1U, 300U, 50'000U})
+      (void)checked.ask("set item 0 0 " + std::to_string(size) + "\r\n" + std::string(size, 'x'));
+    // With this prefix, no item fits into the smallest class.
+    EXPECT_LT(run_at(checked.address(), {"--prefix", std::string(40, 'p'), "doctor"}).status, 2);
+    return checked.counted({"cmd_set"}) - 3;
+  };
+  EXPECT_EQ(count_writes(evicting), 0);
+  EXPECT_EQ(count_writes(rejecting), 1);
 }
 
 TEST_F(Cli, DoctorRejectsAServerWithoutCompareAndSwapThatHidesItsSettings) {

@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <array>
 #include <vector>
 
 #include "../base/failure.hpp"
@@ -67,6 +66,25 @@ detail::Statistics optional_statistics(detail::Server& server, const char* group
   } catch (const Error&) {
     return {};
   }
+}
+
+/// Returns a value size for each slab class in use that records can need, because memcached runs
+/// out of memory separately for each class. An unused class always accepts its first item, which
+/// would reserve 1 MB for good.
+std::vector<std::size_t> test_value_sizes(detail::Server& server, const Key& key) {
+  constexpr std::size_t max_chunk_size = 8192;
+  constexpr std::size_t item_header_size = 59;
+  const std::size_t empty_item_size = item_header_size + key.item().size();
+
+  std::vector<std::size_t> sizes;
+  for (const auto& [name, value] : optional_statistics(server, "slabs")) {
+    if (!name.ends_with(":chunk_size")) continue;
+    const auto chunk_size = detail::parse_number<std::size_t>(value).value_or(0);
+    if (chunk_size >= empty_item_size && chunk_size <= max_chunk_size)
+      sizes.push_back(chunk_size - empty_item_size);
+  }
+  if (sizes.empty()) sizes.push_back(0);
+  return sizes;
 }
 
 /// Sends a UDP notification to the address at which this process receives them, and returns whether
@@ -262,15 +280,12 @@ bool detail::is_setting_on(const MemcachedClient& client, const ServerAddress& a
 
 std::string detail::find_storage_problem(const MemcachedClient& client,
                                          const ServerAddress& address) try {
-  // memcached runs out of memory separately for each size class. Larger sizes are not tested,
-  // because the first item of a class reserves 1 MB for good.
-  constexpr std::array<std::size_t, 11> sizes{0, 20, 45, 75, 110, 155, 210, 280, 370, 480, 620};
   constexpr std::time_t ttl_seconds = 10;
   Server& server = Cluster::of(client).server_at(address);
   const std::string& prefix = client.options().prefix;
   const Key key =
       *Key::from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
-  for (const std::size_t size : sizes) {
+  for (const std::size_t size : test_value_sizes(server, key)) {
     const Connection::Write write{.key = key.item(),
                                   .command = Connection::Command::add,
                                   .value = std::string(size, 'x'),
