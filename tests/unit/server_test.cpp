@@ -3,8 +3,10 @@
 
 #include <gtest/gtest.h>
 
+#include "cluster/cluster.hpp"
 #include "server/markers.hpp"
 #include "server/metadata_store.hpp"
+#include "server/request_scopes.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
@@ -31,6 +33,26 @@ TEST(CasIds, AreNotUsedOverAConnectionThatOpensLater) {
   ASSERT_EQ(reader.read(key).lock->cas.id, before.id);
   EXPECT_EQ(remover.compare_and_delete(key, before), CasResult::changed);
   EXPECT_EQ(memcached.get(key.item()), "x");
+}
+
+TEST(SkippedServer, DoesNotNestItsOwnErrors) {
+  LocalServer memcached;
+  memcached.pause();
+  const MemcachedClient client(memcached.address());
+  Server& server = Cluster::of(client).server_at(client.servers().front());
+  const CallerScope scope(CallerKind::fail_open);
+  const auto error_after = [&](const std::string& cause) -> std::string {
+    server.breaker().open(CircuitBreaker::State::silent, Unavailable(cause), Clock::now(),
+                          CallerKind::fail_open);
+    try {
+      server.throw_if_skipped({});
+    } catch (const Unavailable& error) {
+      return error.what();
+    }
+    return {};
+  };
+  EXPECT_EQ(error_after(error_after("timeout")),
+            memcached.address() + " has not responded recently: timeout");
 }
 
 // Fault: the idle connection still leads to the start before. Promise: the second try writes.
