@@ -31,15 +31,16 @@ is_ready() {
     jq -nr "input[] | .server + \": \" + ($errors | select(contains(\" is unavailable: \") | not))") || return 1
   [ -z "$fatal" ] || { say "cannot continue because of $fatal" && exit 2; }
 
-  pending=$(printf %s "$report" | jq -nr "input[] | .server + \": \" +
-    (($errors) // .restart_guard // (select(.uptime_s < $min_uptime) | \"it was restarted again\"))") || return 1
+  pending=$(printf %s "$report" | jq -nr "input[] | ($errors) //
+    .server + \": \" + (.restart_guard // (select(.uptime_s < $min_uptime) | \"it was restarted again\"))") || return 1
   [ "$status$pending" = 0 ] || { say "waiting for ${pending:-a quorum: $output}" && return 1; }
 }
 
 while :; do
   until is_ready 0 "$@"; do sleep 5; done
   say "waiting $settle_seconds s for other clients to reach all servers"
-  sleep $settle_seconds
+  settled_at=$(($(date +%s) + settle_seconds))
+  while sleep 1 && [ "$(date +%s)" -le $settled_at ]; do is_ready 0 "$@" || continue 2; done
   if is_ready $settle_seconds "$@"; then break; fi
 done
 say "any one server may be stopped"

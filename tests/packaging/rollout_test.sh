@@ -16,20 +16,24 @@ stops() { "$1" 0 "${@:2}" && return 1 || [ $? = 2 ]; }
 stops "$1" --servers "$WORK/a.sock,$WORK/b.sock,$WORK/d.sock"
 stops "$1" --servers "$WORK/a.sock,$WORK/b.sock,$WORK/no_cas.sock" --prefix=other:
 
+# A freeze must be noticed even if it ends before the wait for other clients does.
+await_log() { until tail -1 "$WORK/log" | grep -q "$1"; do kill -0 "$waiting" && sleep 0.1 || exit 1; done; }
+"$1" 100000 2>"$WORK/log" &
+waiting=$!
+await_log 'for other clients'
+kill -STOP "$c"
+await_log 'c.sock is unavailable'
+kill -CONT "$c"
+kill $waiting
+
 kill -KILL "$a"
 "$1" 0 2>"$WORK/log" &
 waiting=$!
 # A script that ignored this server would now finish before its guard does.
 sleep 15
 start a
-# A server that fails during the last sleep must be noticed.
-await_log() { until tail -1 "$WORK/log" | grep -q "$1"; do kill -0 $waiting && sleep 0.1 || exit 1; done; }
-await_log 'for other clients'
-grep -q 'waiting for .*a.sock: .* more' "$WORK/log"
-kill -STOP "$c"
-await_log 'c.sock is unavailable'
-kill -CONT "$c"
 wait $waiting
+grep -q 'waiting for .*a.sock: .* more' "$WORK/log"
 kill -KILL "$b"
 lock --no-wait
 grep -q 'b.sock cannot survive' <<<"$(memcachedlock run job --majority --lease 5s -- sleep 12 2>&1)"
