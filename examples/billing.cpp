@@ -38,7 +38,8 @@ class Billing {
   /// restart guard. The lock is shared, so processes do not fail each other's checks.
   [[nodiscard]] bool is_ready() const try {
     return memcachedlock::Lock(client_, "ready", options("readiness")).try_lock_shared();
-  } catch (const memcachedlock::Unavailable&) {
+  } catch (const memcachedlock::Unavailable& error) {
+    std::fprintf(stderr, "not ready: %s\n", error.what());
     return false;
   }
   [[nodiscard]] memcachedlock::WorkerStatus leader_status() const { return leader_.status(); }
@@ -46,7 +47,7 @@ class Billing {
   /// Returns an HTTP status. After 429 or 503, retry with backoff and the same id.
   int charge(const std::string& id, int account, long cents) try {
     if (cents <= 0) return 400;
-    if (!record(id, account, cents)) return 402;
+    if (const int status = record(id, account, cents); status != 200) return status;
     return collect(id, cents, 500ms) ? 200 : 202;  // After 202, the leader collects the charge.
   } catch (const memcachedlock::Overloaded&) {
     return 429;
@@ -65,8 +66,8 @@ class Billing {
             .majority = true};
   }
 
-  /// Records the charge unless it exceeds the account's credit limit.
-  bool record(const std::string& id, int account, long cents) {
+  /// Records the charge unless it exceeds the account's credit limit, and returns an HTTP status.
+  int record(const std::string& id, int account, long cents) {
     auto account_options = options("accounts");
     account_options.max_pending = 8;
     memcachedlock::Lock lock(client_, std::to_string(account), account_options);
@@ -78,18 +79,21 @@ class Billing {
     work.exec(
         "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '1s'");
     memcachedlock::fence(work, lock.lease());
-    work.exec("INSERT INTO charges (id, account, cents) VALUES (" + work.quote(id) + ", " +
-              work.quote(account) + ", " + work.quote(cents) + ") ON CONFLICT DO NOTHING");
+    const std::string row =
+        "(" + work.quote(id) + ", " + work.quote(account) + ", " + work.quote(cents) + ")";
+    work.exec("INSERT INTO charges VALUES " + row + " ON CONFLICT DO NOTHING");
+    if (work.exec("SELECT 1 FROM charges WHERE (id, account, cents) = " + row).empty())
+      return 409;  // The id belongs to a different charge.
     const auto total =
         work.exec("SELECT sum(cents) FROM charges WHERE account = " + work.quote(account));
-    if (total[0][0].as<long>(0) > credit_limit_cents) return false;
+    if (total[0][0].as<long>(0) > credit_limit_cents) return 402;
     work.commit();
-    return true;
+    return 200;
   }
 
   /// Calls the provider under one of several majority keys, which form a semaphore that survives a
-  /// restart. Returns false if all of them stay locked.
-  bool collect(const std::string& id, long cents, std::chrono::milliseconds max_wait) {
+  /// restart. Returns false if all of them stay locked, or after an error.
+  bool collect(const std::string& id, long cents, std::chrono::milliseconds max_wait) try {
     thread_local std::minstd_rand random(std::random_device{}());
     const auto deadline = std::chrono::steady_clock::now() + max_wait;
     for (auto slot = random(); std::chrono::steady_clock::now() < deadline; ++slot) {
@@ -104,6 +108,9 @@ class Billing {
       }
       std::this_thread::sleep_for(5ms + 1ms * (random() % 30));  // Jitter separates competitors.
     }
+    return false;
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "cannot collect: %s\n", error.what());
     return false;
   }
 
@@ -123,10 +130,10 @@ class Billing {
     while (!timer.wait_for(guard, stop, 1s, [&] { return stop.stop_requested(); })) {
       try {
         for (const auto& row : overdue_charges()) {
-          if (stop.stop_requested() || !collect(row[0].c_str(), row[1].as<long>(), 1s)) break;
+          if (!stop.stop_requested()) collect(row[0].c_str(), row[1].as<long>(), 1s);
         }
       } catch (const std::exception& error) {  // An uncaught error would end the leadership.
-        std::fprintf(stderr, "cannot collect: %s\n", error.what());
+        std::fprintf(stderr, "cannot read charges: %s\n", error.what());
       }
     }
   }
@@ -150,7 +157,8 @@ void create_tables(const std::string& database) {
   work.exec(
       "CREATE TABLE IF NOT EXISTS charges (id text PRIMARY KEY, account int NOT NULL,"
       " cents bigint NOT NULL, paid boolean DEFAULT false, created timestamptz DEFAULT now());"
-      "CREATE INDEX IF NOT EXISTS charges_by_account ON charges (account)");
+      "CREATE INDEX IF NOT EXISTS charges_by_account ON charges (account);"
+      "CREATE INDEX IF NOT EXISTS unpaid_charges ON charges (created) WHERE NOT paid");
   work.commit();
 }
 

@@ -100,7 +100,9 @@ TEST_F(BillingExample, KeepsItsLimitsAndItsLeaderThroughARestartAndAFreeze) {
   const auto failures = leader.leader_status().failures;
   EXPECT_EQ(instances[0].charge("refund", 0, -1), 400);
   EXPECT_TRUE(eventually(
-      [&] { return instances[0].charge("declined once", -1, 1) != 200 && was_declined; }));
+      [&] { return instances[0].charge("declined once", -1, 1) == 202 && was_declined; }));
+  EXPECT_TRUE(eventually([&] { return instances[0].charge("declined once", -1, 2) == 409; }));
+  EXPECT_TRUE(eventually([&] { return instances[0].charge("declined once", -2, 1) == 409; }));
 
   std::vector<std::jthread> threads;
   for (std::size_t number = 0; number < 8; ++number)
