@@ -11,6 +11,7 @@
 #include "support/certificates.hpp"
 #include "support/contains.hpp"
 #include "support/fault_proxy.hpp"
+#include "support/fill_until_eviction.hpp"
 #include "support/patient_client.hpp"
 
 namespace doctor_test {
@@ -41,6 +42,13 @@ TEST_F(Cli, DoctorSuggestsAServerWithTheClientsKindOfTls) {
   EXPECT_TRUE(contains(output(), "ssl_verify_mode=2"));
 }
 
+void reject_command(FaultProxy& proxy, const char* command) {
+  proxy.follow([command](std::string& request) {
+    if (request.starts_with(command)) request = "unknown\r\n";
+    return std::string();
+  });
+}
+
 TEST_F(Cli, DoctorRejectsAServerThatIsFullForOneSizeOfRecord) {
   for (const std::size_t size : {100U, 160U, 400U, 1200U}) {
     const LocalServer small({"-M", "-m", "2", "-I", "512k"});
@@ -53,11 +61,16 @@ TEST_F(Cli, DoctorRejectsAServerThatIsFullForOneSizeOfRecord) {
     const Ended full = run_at(small.address(), {"doctor"});
     EXPECT_EQ(full.status, 2) << size;
     EXPECT_TRUE(contains(full.output, "give it more memory"));
+
+    if (size > 200) continue;
+    FaultProxy proxy(small.port());
+    reject_command(proxy, "stats slabs");
+    EXPECT_TRUE(contains(run_at(proxy.address(), {"doctor"}).output, "give it more memory"));
   }
 }
 
 TEST_F(Cli, DoctorTestsOnlySizesInUseAndEvictsNothing) {
-  const LocalServer evicting(std::vector<std::string>{"-m", "64"});
+  const LocalServer evicting({"-m", "8", "-I", "512k"});
   const LocalServer rejecting({"-M", "-m", "64"});
   const auto count_writes = [](const LocalServer& checked) {
     for (const std::size_t size : {1U, 300U, 50'000U})
@@ -68,15 +81,19 @@ TEST_F(Cli, DoctorTestsOnlySizesInUseAndEvictsNothing) {
   };
   EXPECT_EQ(count_writes(evicting), 0);
   EXPECT_EQ(count_writes(rejecting), 1);
+
+  fill_until_eviction(evicting);
+  const long writes = evicting.counted({"cmd_set"});
+  FaultProxy proxy(evicting.port());
+  reject_command(proxy, "stats settings");
+  EXPECT_EQ(run_at(proxy.address(), {"doctor"}).status, 1);
+  EXPECT_EQ(evicting.counted({"cmd_set"}), writes);
 }
 
 TEST_F(Cli, DoctorRejectsAServerWithoutCompareAndSwapThatHidesItsSettings) {
   const LocalServer no_cas({"-C"});
   FaultProxy proxy(no_cas.port());
-  proxy.follow([](std::string& request) {
-    if (request.starts_with("stats settings")) request = "unknown\r\n";
-    return std::string();
-  });
+  reject_command(proxy, "stats settings");
   const Ended ended = run_at(proxy.address(), {"doctor"});
   EXPECT_EQ(ended.status, 2);
   EXPECT_TRUE(contains(ended.output, "without -C"));

@@ -76,8 +76,11 @@ std::vector<std::size_t> test_value_sizes(detail::Server& server, const Key& key
   constexpr std::size_t item_header_size = 59;
   const std::size_t empty_item_size = item_header_size + key.item().size();
 
+  const auto slabs = optional_statistics(server, "slabs");
+  if (slabs.empty()) return {0, 20, 45, 75, 110, 155, 210, 280};  // These are typical of records.
+
   std::vector<std::size_t> sizes;
-  for (const auto& [name, value] : optional_statistics(server, "slabs")) {
+  for (const auto& [name, value] : slabs) {
     if (!name.ends_with(":chunk_size")) continue;
     const auto chunk_size = detail::parse_number<std::size_t>(value).value_or(0);
     if (chunk_size >= empty_item_size && chunk_size <= max_chunk_size)
@@ -291,9 +294,10 @@ std::string detail::find_storage_problem(const MemcachedClient& client,
                                   .value = std::string(size, 'x'),
                                   .expiry = ttl_seconds};
     const auto item = server.write_and_read_items({&write, 1}, {}).front().lock;
-    if (!item)
-      return server.name() +
-             " is unavailable: it does not store new items; give it more memory (-m)";
+    if (!item) {
+      return fmt::format("{} is unavailable: it cannot store {} bytes; give it more memory (-m)",
+                         server.name(), size);
+    }
     if (item->cas.id == 0) throw_no_cas(server, key);
     (void)server.compare_and_delete(key, item->cas);
   }

@@ -55,8 +55,8 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
   const std::string hint = address_.is_unix_socket() && address_.host.ends_with(":0")
                                ? "; a Unix socket has no port, so remove \":0\""
                                : malformed_setting_hint("its path", address_.host);
-  // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
   // await_quorum.sh recognizes temporary errors by this phrase.
+  // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
   return Unavailable(fmt::format("{} is unavailable: {}{}{}", server_name_, cause, hint,
                                  key_suffix_for_message(key)),
                      std::string(key), server_name_);
