@@ -16,14 +16,19 @@ settle_seconds=$((dns_seconds + 5))
 began=$(date +%s)
 say() { echo "after $(($(date +%s) - began)) s: $1" >&2; }
 
-# is_ready MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
+# is_ready [OPTION...]: acquires a lock, which starts the restart guard of any new server, and checks the servers.
 is_ready() {
-  min_uptime=$1 status=0
-  shift
-  # The lock starts the restart guard of a server that no client has reached yet.
+  status=0
   output=$(memcachedlock "$@" run await-quorum --majority --lease 5s --wait 5s -- sleep 1 2>&1) || status=$?
   case $status in 64 | 76) say "cannot continue: $output" && exit 2 ;; esac
+  are_servers_ready 0 "$@" || return 1
+  [ $status = 0 ] || { say "waiting for a quorum: ${output:-the lock is busy}" && return 1; }
+}
 
+# are_servers_ready MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
+are_servers_ready() {
+  min_uptime=$1
+  shift
   # `doctor` can exit with status 0 during a restart guard, so its JSON decides.
   report=$(memcachedlock "$@" doctor --json) || true
   errors='.findings[] | select(.severity == "error").text'
@@ -33,14 +38,15 @@ is_ready() {
 
   pending=$(printf %s "$report" | jq -nr "input[] | ($errors) //
     .server + \": \" + (.restart_guard // (select(.uptime_s < $min_uptime) | \"it was restarted again\"))") || return 1
-  [ "$status$pending" = 0 ] || { say "waiting for ${pending:-a quorum: $output}" && return 1; }
+  [ -z "$pending" ] || { say "waiting for $pending" && return 1; }
 }
 
 while :; do
-  until is_ready 0 "$@"; do sleep 5; done
+  until is_ready "$@"; do sleep 5; done
   say "waiting $settle_seconds s for other clients to reach all servers"
+  # A freeze of about 2 s or less can fall between two checks.
   settled_at=$(($(date +%s) + settle_seconds))
-  while sleep 1 && [ "$(date +%s)" -le $settled_at ]; do is_ready 0 "$@" || continue 2; done
-  if is_ready $settle_seconds "$@"; then break; fi
+  while sleep 1 && [ "$(date +%s)" -le $settled_at ]; do are_servers_ready 0 "$@" || continue 2; done
+  if is_ready "$@" && are_servers_ready $settle_seconds "$@"; then break; fi
 done
 say "any one server may be stopped"
