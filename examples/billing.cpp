@@ -27,12 +27,9 @@ class Billing {
   static constexpr unsigned provider_slots = 4;
   static constexpr long credit_limit_cents = 100'000;
 
-  Billing(memcachedlock::MemcachedClient client, const std::string& database, Provider provider,
-          std::chrono::seconds lease = 60s)
-      : client_(std::move(client)),
-        pool_(database, 16),
-        provider_(std::move(provider)),
-        lease_(lease) {}
+  Billing(const memcachedlock::MemcachedClient& client, const std::string& database,
+          Provider provider, std::chrono::seconds lease = 60s)
+      : client_(client), pool_(database, 16), provider_(std::move(provider)), lease_(lease) {}
 
   /// Call this until it succeeds before you accept requests, because new servers first have a
   /// restart guard. The lock is shared, so processes do not fail each other's checks.
@@ -130,7 +127,7 @@ class Billing {
     while (!timer.wait_for(guard, stop, 1s, [&] { return stop.stop_requested(); })) {
       try {
         for (const auto& row : overdue_charges()) {
-          if (!stop.stop_requested()) collect(row[0].c_str(), row[1].as<long>(), 1s);
+          if (stop.stop_requested() || !collect(row[0].c_str(), row[1].as<long>(), 1s)) break;
         }
       } catch (const std::exception& error) {  // An uncaught error would end the leadership.
         std::fprintf(stderr, "cannot read charges: %s\n", error.what());
