@@ -52,7 +52,7 @@ TEST(SkippedServer, DoesNotNestItsOwnErrors) {
     return {};
   };
   EXPECT_EQ(error_after(error_after("timeout")),
-            memcached.address() + " has not responded recently: timeout");
+            "memcachedlock: " + memcached.address() + " has not responded recently: timeout");
 }
 
 // Fault: the idle connection still leads to the start before. Promise: the second try writes.
