@@ -80,7 +80,7 @@ TEST_F(Cli, DoctorTestsOnlySizesInUseAndEvictsNothing) {
     return checked.counted({"cmd_set"}) - 3;
   };
   EXPECT_EQ(count_writes(evicting), 0);
-  EXPECT_EQ(count_writes(rejecting), 1);
+  EXPECT_EQ(count_writes(rejecting), 2);  // One item is added, and then deleted with `cas`.
 
   fill_until_eviction(evicting);
   const long writes = evicting.counted({"cmd_set"});

@@ -100,6 +100,20 @@ TEST_F(KeptSession, RemembersItsIncarnationAndOutlastsARequestThatSendsNothing) 
   EXPECT_EQ(front.accepted, 1);
 }
 
+TEST_F(KeptSession, ThatIsClosedAfterItsRelayThreadHasExitedGetsNoRequest) {
+  options.operation_timeout = 4s;  // An idle relay thread then exits after 20 s.
+  EXPECT_TRUE(is_served());
+  std::this_thread::sleep_for(23s);
+  front.close_connections();
+  std::this_thread::sleep_for(200ms);
+  int attempts = 0;
+  EXPECT_TRUE(server->execute({}, [&](Connection& connection) {
+    ++attempts;
+    return read_probe(connection);
+  }));
+  EXPECT_EQ(attempts, 1);
+}
+
 TEST_F(KeptSession, CausesNoBackoff) {
   HandshakeThrottle throttle;
   ConnectionPool pool(address, options, 1, &throttle);

@@ -17,7 +17,7 @@ class CheckedRelease : public testing::TestWithParam<int> {
 
   /// Returns a set that has been held for `time`, and knows of a waiter for each key.
   mcl::LockSet hold_with_waiters(sim::Time time, const std::string& address) {
-    mcl::LockSet set(mcl::MemcachedClient(address), keys, {.timeout = 60s});
+    mcl::LockSet set(mcl::MemcachedClient(address, options), keys, {.timeout = 60s});
     set.lock();
     add_waiters();
     EXPECT_TRUE(set.extend());
@@ -40,6 +40,7 @@ class CheckedRelease : public testing::TestWithParam<int> {
   }
 
   sim::Server server;
+  mcl::ClientOptions options;
   std::vector<std::string> keys;
 };
 
@@ -119,6 +120,44 @@ TEST_P(CheckedRelease, ReportsNoLossIfItsRemovalIsLateAndRepeated) {
   EXPECT_EQ(set.release(), mcl::Release::released);
   EXPECT_EQ(reads, 3);
   expect_waiters_to_hold();
+  proxy.follow(nullptr);
+}
+
+TEST_P(CheckedRelease, AwaitsItsReadInBestEffortMode) {
+  options.best_effort = true;
+  mcl::LockSet set = hold_with_waiters(400ms, server.address());
+  for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
+  EXPECT_EQ(set.release(), mcl::Release::lost);
+  EXPECT_EQ(server.get("memcachedlock:0"), "x");
+}
+
+TEST_P(CheckedRelease, LeavesAForeignItemUnchangedAfterTheLease) {
+  mcl::LockSet set(mcl::MemcachedClient(server.address()), keys, {.timeout = 1s});
+  set.lock();
+  sim::Process([&] {
+    EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(server.address()), "0").try_lock_for(100ms));
+  }).join();
+  sim::sleep(2s);
+  for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
+  EXPECT_NE(set.release(), mcl::Release::released);
+  EXPECT_EQ(server.get("memcachedlock:0"), "x");
+}
+
+TEST_P(CheckedRelease, ReportsNoLossIfTheRecordIsReplacedAfterTheCheck) {
+  mcl::Lock other(mcl::MemcachedClient(server.address()), "other");
+  other.lock();
+  const std::string record = server.get("memcachedlock:other");
+  std::string replacement =
+      fmt::format("set memcachedlock:0 0 0 {} noreply\r\n{}\r\n", record.size(), record);
+  FaultProxy proxy(server.port());
+  mcl::LockSet set = hold_with_waiters(450ms, proxy.address());
+  proxy.follow([&](std::string& request) {
+    if (const auto at = request.find("append "); at != std::string::npos)
+      request.insert(at, std::exchange(replacement, {}));
+    return std::string();
+  });
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_EQ(replacement, "");
   proxy.follow(nullptr);
 }
 
