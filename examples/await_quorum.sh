@@ -44,9 +44,9 @@ are_servers_ready() {
 while :; do
   until is_ready "$@"; do sleep 5; done
   say "waiting $settle_seconds s for other clients to reach all servers"
-  # A freeze of about 2 s or less can fall between two checks.
+  # A freeze of a few seconds can fall between two checks.
   settled_at=$(($(date +%s) + settle_seconds))
   while sleep 1 && [ "$(date +%s)" -le $settled_at ]; do are_servers_ready 0 "$@" || continue 2; done
-  if is_ready "$@" && are_servers_ready $settle_seconds "$@"; then break; fi
+  if are_servers_ready $settle_seconds "$@"; then break; fi
 done
 say "any one server may be stopped"
