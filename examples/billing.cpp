@@ -127,7 +127,8 @@ class Billing {
     while (!timer.wait_for(guard, stop, 1s, [&] { return stop.stop_requested(); })) {
       try {
         for (const auto& row : overdue_charges()) {
-          if (stop.stop_requested() || !collect(row[0].c_str(), row[1].as<long>(), 1s)) break;
+          // A charge that always fails must not delay the others, so the batch continues.
+          if (!stop.stop_requested()) collect(row[0].c_str(), row[1].as<long>(), 1s);
         }
       } catch (const std::exception& error) {  // An uncaught error would end the leadership.
         std::fprintf(stderr, "cannot read charges: %s\n", error.what());
