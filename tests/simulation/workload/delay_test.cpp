@@ -176,7 +176,9 @@ class Succession {
     waiters.clear();
     holder.kill();
 
-    const Time bound = (lease_ + lease_ / 50 + 300ms) * (dead_waiters_ > 0 ? 2 : 1);
+    // A waiter's first replica can expire while it waits for the second, which costs a new round.
+    const Time new_round = options_.majority && lease_ < 300ms ? 500ms : 0ms;
+    const Time bound = new_round + (lease_ + lease_ / 50 + 300ms) * (dead_waiters_ > 0 ? 2 : 1);
     if (succeeded_ > since + bound) {
       sim::fail("a lease of {} ms and {} dead waiters delay a waiter for {:.3f} s", lease_.count(),
                 dead_waiters_, in_seconds(succeeded_ - since));
