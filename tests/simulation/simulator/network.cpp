@@ -301,6 +301,7 @@ void TcpSocket::receive(const Segment& segment) {
       break;
     case Kind::reset:
       note("c{} is reset at {}", number_, host_.name);
+      if (peer_ != nullptr) host_.last_reset_at = now();
       error_ = peer_ == nullptr ? ECONNREFUSED : has_received_end_ ? EPIPE : ECONNRESET;
       state_ = State::broken;
       break;

@@ -17,6 +17,7 @@ struct Host {
   Clock clock;
   bool is_off = false;         ///< It answers no packet, not even to refuse it.
   Time stalled_until{};        ///< The latest end of a stall or a pause of its threads.
+  Time last_reset_at{};        ///< When one of its established connections was last reset.
   int threads_left = 1 << 30;  ///< That it may start. Each one that ends adds one.
   int threads_started = 0;
   Time lag{};                        ///< Is added to the latency of the TCP segments that it sends.

@@ -47,6 +47,12 @@ bool must_assume_loss(const World& world, const Attempt& hold, Time release_bega
   if (hold.is_best_effort && may_break_connections && release_began < world.faults_ended)
     return true;
 
+  // A checked release sends its removal behind its read. If the response is lost, the retry may be
+  // unable to tell that removal from a broken lock (PROTOCOL.md, "A release can report the wrong
+  // result").
+  const bool may_be_checked = now() - hold.entered > 300ms;
+  if (may_be_checked && hold.host->last_reset_at >= release_began) return true;
+
   const bool was_missing = std::ranges::any_of(hold.keys, [&](std::size_t key) {
     return world.fleet.next_memory_loss(hold.entered, key) < release_began;
   });
