@@ -18,19 +18,27 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& chec
   if (!call) return false;
   struct CallGuard {
     FirstContact& owner;
-    const Call& guarded_call;
+    Call& guarded_call;
+    // Waiting threads read a call as soon as another has replaced it, although it may still be
+    // running, so its outcome is published under the mutex.
+    Call outcome = {};
     // The application's observer callback may call fork() while `check_server` runs. The child must
     // then not touch the mutex that it inherited.
     unsigned process_generation_at_start = process_generation();
     ~CallGuard() {
-      if (process_generation_at_start == process_generation()) owner.end_call(guarded_call);
+      if (process_generation_at_start != process_generation()) return;
+      {
+        const MutexLock lock(owner.mutex_);
+        guarded_call = std::move(outcome);
+      }
+      owner.end_call(guarded_call);
     }
-  } const guard{*this, *call};
+  } guard{*this, *call};
   try {
     check_server();
-    return call->has_succeeded = true;
+    return guard.outcome.has_succeeded = true;
   } catch (const Unavailable& error) {
-    if (error.server() == server_name_) call->unavailable_error = SharedFailure::of(error);
+    if (error.server() == server_name_) guard.outcome.unavailable_error = SharedFailure::of(error);
     throw;
   }
 }
