@@ -58,7 +58,11 @@ constexpr milliseconds max_lease{1'500};
 constexpr milliseconds max_wait{1'500};
 constexpr milliseconds patient_wait{30'000};  // if only datagrams are disturbed
 constexpr milliseconds request_limit{200};
+#ifdef MCL_CHECK_MUTEX_ORDER  // The sanitizer presets define this, and their workers are slow.
+constexpr milliseconds tls_request_limit{300};
+#else
 constexpr milliseconds tls_request_limit{60};
+#endif
 constexpr milliseconds max_stop{2'500};
 // How much longer than its limit a wait may take: requests under way, a stop of the process, a busy
 // machine.
@@ -499,6 +503,8 @@ class Nemesis {
   }
 
   void torment(std::chrono::seconds time) {
+    // New servers can be initialized only while none of them stalls.
+    if (certificates_) std::this_thread::sleep_for(20 * tls_request_limit);
     const auto end = std::chrono::steady_clock::now() + time;
     while (std::chrono::steady_clock::now() < end) {
       rest(50, certificates_ ? 200 : 700);
@@ -667,7 +673,7 @@ class Nemesis {
       proxies_[index]->arm({.fault = FaultProxy::Fault::delay_reply,
                             .pause = tls_request_limit * pick(random_, 5, 15) / 10});
     }
-    rest(40, 250);
+    std::this_thread::sleep_for(tls_request_limit * pick(random_, 7, 40) / 10);
     servers_[index]->resume();
     proxies_[index]->heal();
   }
