@@ -50,7 +50,12 @@ bool must_assume_loss(const World& world, const Attempt& hold, Time release_bega
   // A checked release sends its removal behind its read. If the response is lost, the retry may be
   // unable to tell that removal from a broken lock (PROTOCOL.md, "A release can report the wrong
   // result").
-  const bool may_be_checked = now() - hold.entered > 300ms;
+  const auto contends = [&](const Attempt& other) {
+    return &other != &hold && other.ended >= hold.entered &&
+           std::ranges::any_of(hold.keys, [&](std::size_t key) { return other.has(key); });
+  };
+  const bool may_be_checked =
+      now() - hold.entered > 300ms && std::ranges::any_of(world.attempts, contends);
   if (may_be_checked && hold.host->last_reset_at >= release_began) return true;
 
   const bool was_missing = std::ranges::any_of(hold.keys, [&](std::size_t key) {
