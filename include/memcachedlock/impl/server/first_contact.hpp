@@ -43,7 +43,9 @@ class FirstContact {
   /// Waits while another thread is checking the server, and returns null if that thread succeeds.
   /// Otherwise returns a new Call, and this thread must run the checks itself.
   std::shared_ptr<Call> begin_or_await_call(const std::string& key);
-  void end_call(const Call& call) noexcept;
+  /// Copies `outcome` to `call` and wakes the waiting threads. The copy needs the mutex because
+  /// those threads also read a call that was replaced for taking too long and is still running.
+  void end_call(Call& call, Call outcome) noexcept;
 
   const std::string server_name_;
   // How long a thread waits for another thread to finish checking the server before it runs the

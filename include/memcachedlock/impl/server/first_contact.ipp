@@ -19,19 +19,13 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& chec
   struct CallGuard {
     FirstContact& owner;
     Call& guarded_call;
-    // Waiting threads read a call as soon as another has replaced it, although it may still be
-    // running, so its outcome is published under the mutex.
     Call outcome = {};
     // The application's observer callback may call fork() while `check_server` runs. The child must
     // then not touch the mutex that it inherited.
     unsigned process_generation_at_start = process_generation();
     ~CallGuard() {
-      if (process_generation_at_start != process_generation()) return;
-      {
-        const MutexLock lock(owner.mutex_);
-        guarded_call = std::move(outcome);
-      }
-      owner.end_call(guarded_call);
+      if (process_generation_at_start == process_generation())
+        owner.end_call(guarded_call, std::move(outcome));
     }
   } guard{*this, *call};
   try {
@@ -62,8 +56,9 @@ std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std:
   return current_call_ = std::make_shared<Call>();
 }
 
-void FirstContact::end_call(const Call& call) noexcept {
+void FirstContact::end_call(Call& call, Call outcome) noexcept {
   const MutexLock lock(mutex_);
+  call = std::move(outcome);
   if (current_call_.get() != &call) return;
   current_call_.reset();
   call_ended_.notify_all();
