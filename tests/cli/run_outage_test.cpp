@@ -13,6 +13,7 @@
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/fault_proxy.hpp"
+#include "support/key_at.hpp"
 #include "support/patient_client.hpp"
 #include "support/queued.hpp"
 
@@ -104,6 +105,28 @@ TEST_F(Cli, AMajorityOutlivesAServer) {
   EXPECT_TRUE(eventually([&] { return Program(command(again)).wait().status == 1; }));
   std::ofstream(file("read")).put('\n');
   EXPECT_EQ(reading.wait().status, 0);
+}
+
+TEST_F(Cli, AMajorityLockThatIsLostToAnOrdinaryLockNamesTheMissingOption) {
+  const std::array<LocalServer, 2> others;
+  const std::string all = server.address() + "," + others[0].address() + "," + others[1].address();
+  const mcl::MemcachedClient client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+  Program program(command_line(
+      all, {"run", key, "--majority", "--lease", "10s", "-w", "1m", "-c", "echo up; sleep 60"}));
+  ASSERT_TRUE(program.says("up"));
+
+  // The first server loses its replica to an ordinary lock.
+  const std::string other_key = key_at(client, server.address(), "other");
+  mcl::Lock ordinary(client, other_key, {.timeout = std::chrono::minutes(1)});
+  ordinary.lock();
+  const std::string record = server.get("memcachedlock:" + other_key);
+  server.ask("set memcachedlock:" + key + " 0 0 " + std::to_string(record.size()) + "\r\n" +
+             record);
+
+  const Ended ended = program.wait();
+  EXPECT_EQ(ended.status, 75);
+  EXPECT_NE(ended.errors.find("the same --majority"), std::string::npos) << ended.errors;
 }
 
 TEST_F(Cli, ALostLockEndsTheCommand) {

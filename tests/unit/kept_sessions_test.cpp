@@ -3,6 +3,7 @@
 
 #include <random>
 
+#include "memcachedlock/lock.hpp"
 #include "net/command_boundary.hpp"
 #include "net/cork.hpp"
 #include "server/server.hpp"
@@ -42,6 +43,21 @@ class KeptSession : public testing::Test {
     EXPECT_TRUE(
         server->execute({}, [&](Connection& first) { return read_probe(first) && is_served(); }));
   }
+  /// Sends `bytes` through a new relay, and returns whether the relay then gives up its session.
+  [[nodiscard]] bool can_be_kept_after(const std::string& bytes) {
+    KeptSessions sessions(address, options, tls_options_for(address, options).value());
+    std::atomic<std::uint16_t> port = 0;
+    TlsRelay relay(sessions.connect(0), options, [&] { return port.load(); });
+    EXPECT_FALSE(relay.was_reached());
+    RawSocket libmemcached({"127.0.0.1", relay.port()}, std::nullopt, ::patience);
+    port = socket_endpoint(getsockname, libmemcached.descriptor()).port;
+    EXPECT_TRUE(eventually([&] { return relay.was_reached(); }));
+    relay.begin();
+    EXPECT_TRUE(eventually([&] { return relay.has_accepted_connection(); }));
+    relay.forward_request([&] { libmemcached.send(bytes, Clock::now()); }, TlsRelay::Until::sent,
+                          ::patience);
+    return relay.release_session() != nullptr;
+  }
 
   const Certificates certificates;
   const LocalServer memcached;
@@ -59,6 +75,20 @@ TEST_F(KeptSession, AndTheIdleOnesNeedNoNewHandshake) {
   std::this_thread::sleep_for(2s);  // The pool may grow again, and silent sessions are not awaited.
   use_two_connections();
   EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, OfTheRestartWatchLeavesTheHolderItsOtherConnections) {
+  Lock lock(MemcachedClient(address.to_string(), options), "key", {.timeout = 5min});
+  lock.lock();
+  // The restart watch has a connection for its probes and an idle one.
+  ASSERT_TRUE(eventually([&] { return front.open_connections() == 3; }));
+
+  front.stall(Stall::response);
+  ASSERT_TRUE(eventually([&] { return front.has_stalled.load(); }));
+  std::this_thread::sleep_for(1500ms);  // A probe times out after 1 s.
+
+  front.stall(Stall::handshakes);
+  EXPECT_EQ(lock.release(), Release::released);
 }
 
 TEST_F(KeptSession, OutlastsARequestThatIsAbortedAfterItsResponse) {
@@ -84,11 +114,11 @@ TEST_F(KeptSession, OfTheBinaryProtocolIsOnlyAnUnfinishedHandshake) {
 
 TEST_F(KeptSession, IsNotJoinedByAnotherHandshakeJustAfterATimeout) {
   front.stall(Stall::handshakes);
+  const auto began = Clock::now();
   expect_timeout();
   front.resume();
-  const auto began = Clock::now();
   use_two_connections();
-  EXPECT_GT(Clock::now() - began, ConnectionPool::pause_after_failure / 2);
+  EXPECT_GT(Clock::now() - began, 450ms + ConnectionPool::pause_after_failure);
 }
 
 TEST_F(KeptSession, RemembersItsIncarnationAndOutlastsARequestThatSendsNothing) {
@@ -203,21 +233,16 @@ TEST_F(KeptSession, IsNotUsedByAChildAndEndsWithItsClient) {
 TEST_F(KeptSession, NeedsCompleteCommands) {
   const std::string write = "append k 0 0 4 noreply\r\n\r\n\r\n\r\n";
   const std::string request = write + "gets k\r\n";
-  KeptSessions sessions(address, options, tls_options_for(address, options).value());
   for (std::size_t size = 1; size <= request.size(); ++size) {
-    std::atomic<std::uint16_t> port = 0;
-    TlsRelay relay(sessions.connect(0), options, [&] { return port.load(); });
-    EXPECT_FALSE(relay.was_reached());
-    RawSocket libmemcached({"127.0.0.1", relay.port()}, std::nullopt, ::patience);
-    port = socket_endpoint(getsockname, libmemcached.descriptor()).port;
-    EXPECT_TRUE(eventually([&] { return relay.was_reached(); }));
-    relay.begin();
-    ASSERT_TRUE(eventually([&] { return relay.has_accepted_connection(); }));
-    relay.forward_request([&] { libmemcached.send(request.substr(0, size), Clock::now()); },
-                          TlsRelay::Until::sent, ::patience);
-    EXPECT_EQ(relay.release_session() != nullptr, size == write.size() || size == request.size())
+    EXPECT_EQ(can_be_kept_after(request.substr(0, size)),
+              size == write.size() || size == request.size())
         << size;
   }
+}
+
+TEST_F(KeptSession, NeedsTheTextProtocolEvenIfABinaryRequestEndsLikeALine) {
+  options.protocol = Protocol::binary;
+  EXPECT_FALSE(can_be_kept_after("\x80\r\n"));
 }
 
 TEST(CommandBoundary, IsFoundHoweverTheStreamIsSplit) {

@@ -132,11 +132,12 @@ TEST_P(CheckedRelease, AwaitsItsReadInBestEffortMode) {
 }
 
 TEST_P(CheckedRelease, LeavesAForeignItemUnchangedAfterTheLease) {
-  mcl::LockSet set(mcl::MemcachedClient(server.address()), keys, {.timeout = 1s});
+  // The restart watch would mark the lease as lost before the release.
+  mcl::LockSet set(mcl::MemcachedClient(server.address()), keys,
+                   {.timeout = 1s, .restart_guard = mcl::RestartGuard::off});
   set.lock();
-  sim::Process([&] {
-    EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(server.address()), "0").try_lock_for(100ms));
-  }).join();
+  add_waiters();
+  EXPECT_TRUE(set.extend());
   sim::sleep(2s);
   for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
   EXPECT_NE(set.release(), mcl::Release::released);
