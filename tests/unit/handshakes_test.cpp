@@ -7,6 +7,7 @@
 
 #include "connection/connection_pool.hpp"
 #include "net/handshake_throttle.hpp"
+#include "support/local_server.hpp"
 
 namespace memcachedlock::detail::handshakes_test {
 namespace {
@@ -65,6 +66,20 @@ TEST(Handshakes, AreSharedByThePoolsOfAServer) {
   EXPECT_FALSE(other.borrow({Clock::now(), 5ms}));
   const std::jthread ending([&] { first.reset(); });
   EXPECT_TRUE(other.borrow({Clock::now(), 1min}));
+}
+
+TEST(Handshakes, ThatMustWaitExhaustThePoolSoThatReleasesAreBatched) {
+  const ServerAddress address{"/nonexistent", 0};
+  const ClientOptions options;
+  HandshakeThrottle all;
+  ConnectionPool pool(address, options, 8, &all);
+  auto first = pool.borrow({Clock::now(), 0ms});
+  std::jthread second([&] { EXPECT_TRUE(pool.borrow({Clock::now(), 1min})); });
+  EXPECT_TRUE(eventually([&] { return pool.is_exhausted(); }));
+
+  first.reset();
+  second.join();
+  EXPECT_FALSE(pool.is_exhausted());
 }
 
 TEST(Handshakes, AreAwaitedWithoutPolling) {

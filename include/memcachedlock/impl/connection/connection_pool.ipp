@@ -66,7 +66,8 @@ bool ConnectionPool::may_open_connection(Clock::time_point now) const {
 
 bool ConnectionPool::is_exhausted() {
   const MutexLock lock(mutex_);
-  return idle_connections_.empty() && !may_open_connection(Clock::now());
+  // Requests also queue in a pool that may grow, because the handshake throttle delays the growth.
+  return idle_connections_.empty() && (!waiters_.empty() || !may_open_connection(Clock::now()));
 }
 
 /// The lease renewal thread is exempt from the handshake limit, because after a server restart it
