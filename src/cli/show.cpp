@@ -17,9 +17,10 @@ constexpr std::string_view unknown_placeholder = "-";
 
 /// Maps the library options that appear in error messages to the corresponding command-line
 /// options. An empty replacement removes advice that applies only to the library.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 19> library_to_cli_options{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 20> library_to_cli_options{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
+     {"LockOptions::majority", "--majority"},
      {"LockOptions::max_hold", "--max-hold"},
      {"LockOptions::note", "--note"},
      {"LockOptions::slots", "--slots"},
