@@ -132,16 +132,29 @@ TEST_P(CheckedRelease, AwaitsItsReadInBestEffortMode) {
 }
 
 TEST_P(CheckedRelease, LeavesAForeignItemUnchangedAfterTheLease) {
-  // The restart watch would mark the lease as lost before the release.
-  mcl::LockSet set(mcl::MemcachedClient(server.address()), keys,
-                   {.timeout = 1s, .restart_guard = mcl::RestartGuard::off});
-  set.lock();
-  add_waiters();
-  EXPECT_TRUE(set.extend());
-  sim::sleep(2s);
-  for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
-  EXPECT_NE(set.release(), mcl::Release::released);
-  EXPECT_EQ(server.get("memcachedlock:0"), "x");
+  const mcl::MemcachedClient client(server.address(), {.connections = 1});
+  for (const bool is_connection_busy : {false, true}) {
+    // The restart watch would mark the lease as lost before the release.
+    mcl::LockSet set(client, keys, {.timeout = 1s, .restart_guard = mcl::RestartGuard::off});
+    set.lock();
+    sim::Process([&] {
+      EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(server.address()), "0",
+                             {.restart_guard = mcl::RestartGuard::off})
+                       .try_lock_for(100ms));
+    }).join();
+    sim::sleep(2s);
+    for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
+
+    // A busy connection makes the release join a batch.
+    server.pause(100ms);
+    const std::jthread reader([&] {
+      if (is_connection_busy) (void)mcl::inspect(client, "other");
+    });
+    sim::sleep(10ms);
+    EXPECT_NE(set.release(), mcl::Release::released);
+    EXPECT_EQ(server.get("memcachedlock:0"), "x");
+    delete_records();
+  }
 }
 
 TEST_P(CheckedRelease, ReportsNoLossIfTheRecordIsReplacedAfterTheCheck) {
