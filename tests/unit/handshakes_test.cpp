@@ -4,6 +4,7 @@
 
 #include <set>
 #include <thread>
+#include <vector>
 
 #include "connection/connection_pool.hpp"
 #include "net/handshake_throttle.hpp"
@@ -68,7 +69,7 @@ TEST(Handshakes, AreSharedByThePoolsOfAServer) {
   EXPECT_TRUE(other.borrow({Clock::now(), 1min}));
 }
 
-TEST(Handshakes, ThatMustWaitExhaustThePoolSoThatReleasesAreBatched) {
+TEST(Handshakes, ThatMustWaitExhaustThePool) {
   const ServerAddress address{"/nonexistent", 0};
   const ClientOptions options;
   HandshakeThrottle all;
@@ -80,6 +81,27 @@ TEST(Handshakes, ThatMustWaitExhaustThePoolSoThatReleasesAreBatched) {
   first.reset();
   second.join();
   EXPECT_FALSE(pool.is_exhausted());
+}
+
+TEST(Handshakes, AreNotRepeatedAfterAQuietPeriod) {
+  const LocalServer memcached;
+  const ServerAddress address{"127.0.0.1", static_cast<std::uint16_t>(memcached.port())};
+  const ClientOptions options;
+  const auto size_after_quiet_period = [&](HandshakeThrottle* throttle) {
+    ConnectionPool pool(address, options, 8, throttle);
+    std::vector<ConnectionPool::PooledConnection> burst;
+    for (int count = 0; count < 2; ++count) {
+      burst.push_back(pool.borrow({Clock::now(), 1min}).value());
+      burst.back().begin(1min);
+      burst.back().keep();
+    }
+    burst.clear();
+    pool.borrow({Clock::now() + 2 * ConnectionPool::max_idle_time}).value().keep();
+    return pool.size();
+  };
+  HandshakeThrottle all;
+  EXPECT_EQ(size_after_quiet_period(&all), 2U);
+  EXPECT_EQ(size_after_quiet_period(nullptr), 1U);
 }
 
 TEST(Handshakes, AreAwaitedWithoutPolling) {

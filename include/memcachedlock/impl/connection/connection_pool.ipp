@@ -115,7 +115,8 @@ void ConnectionPool::close_unused_since(Clock::time_point time) {
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
     const WaitLimit& limit) {
   const MutexLock lock(mutex_);
-  close_unused_since(limit.began - max_idle_time);
+  // A pool that needs handshakes grows so slowly that the next burst could time out.
+  if (handshake_throttle_ == nullptr) close_unused_since(limit.began - max_idle_time);
   if (!idle_connections_.empty()) {
     ConnectionOrPermit idle_connection{std::move(idle_connections_.back())};
     idle_connections_.pop_back();
