@@ -40,7 +40,9 @@
 #include "support/certificates.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
 #include "support/loopback.hpp"
+#include "support/patient_client.hpp"
 #include "torture/bad_datagrams.hpp"
 
 namespace {
@@ -465,6 +467,14 @@ int run_mover(const char* from, const char* to) {
 
 // ---- nemesis -----------------------------------------------------------------------------------
 
+/// The checks of a new server take many handshakes in a row, and on a loaded machine one of them
+/// would exceed the workers' network timeout.
+void initialize_servers(const std::string& list, const mcl::TlsOptions& tls) {
+  mcl::ClientOptions options{.tls = tls};
+  options.restart_window = max_lease;
+  lock_once(mcl::Lock(patient_client(list, options), "first", {.timeout = max_lease}));
+}
+
 class Nemesis {
  public:
   Nemesis(unsigned seed, std::string directory, const std::string& mode)
@@ -499,12 +509,11 @@ class Nemesis {
     } else {
       lists_ = {list(servers, "127.0.0.1")};
     }
+    if (certificates_) initialize_servers(lists_.front(), certificates_->of_client());
     for (int i = 0; i < processes; ++i) start_worker();
   }
 
   void torment(std::chrono::seconds time) {
-    // New servers can be initialized only while none of them stalls.
-    if (certificates_) std::this_thread::sleep_for(20 * tls_request_limit);
     const auto end = std::chrono::steady_clock::now() + time;
     while (std::chrono::steady_clock::now() < end) {
       rest(50, certificates_ ? 200 : 700);
