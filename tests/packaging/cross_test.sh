@@ -44,15 +44,21 @@ tests=(unit_test rlock_test)
 cmake --build "$work/build" -- memcachedlock_cli "${tests[@]}" >"$work/log" ||
   { cat "$work/log"; exit 1; }
 
+# qemu 7.2 can't fork a process that has threads. The names of such tests say that they fork.
+excluded='*Process*:*Fork*'
 runner=("$emulator" -L "$work/root")
 # Most x86-64 kernels run i386 programs themselves, which is many times faster.
 loader=$work/root/lib/$triplet/ld-linux.so.2
 if "$loader" --version &>/dev/null; then
   runner=("$loader" --library-path "$work/root/lib/$triplet:$work/root/usr/lib/$triplet")
+else
+  # qemu truncates TCP_INFO to four bytes, which hides unacknowledged data.
+  excluded+=:KeptSession.RequiresThatTheHostAcknowledgesItsBytes
+  # These tests start a relay thread for every byte, which takes too long under emulation.
+  excluded+=':*LateResponse*'
 fi
 for test in "${tests[@]}"; do
-  # qemu 7.2 can't fork a process that has threads. The names of such tests say that they fork.
-  "${runner[@]}" "$work/build/tests/$test" --gtest_brief=1 --gtest_filter='-*Process*:*Fork*'
+  "${runner[@]}" "$work/build/tests/$test" --gtest_brief=1 --gtest_filter="-$excluded"
 done
 
 # Processes: the program, several at a time, with a memcached of their own.

@@ -219,7 +219,7 @@ TEST_F(KeptSession, Expires) {
   EXPECT_TRUE(eventually([&] { return front.open_connections() == 0; }));
 }
 
-TEST_F(KeptSession, IsNotUsedByAChildAndEndsWithItsClient) {
+TEST_F(KeptSession, IsNotUsedByAForkedChildAndEndsWithItsClient) {
   time_out_established_session();
   const pid_t child = in_child(
       [&] { return is_served() && eventually([&] { return !memcached.get("done").empty(); }); });
