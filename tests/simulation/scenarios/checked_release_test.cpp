@@ -134,13 +134,15 @@ TEST_P(CheckedRelease, AwaitsItsReadInBestEffortMode) {
 TEST_P(CheckedRelease, LeavesAForeignItemUnchangedAfterTheLease) {
   const mcl::MemcachedClient client(server.address(), {.connections = 1});
   for (const bool is_connection_busy : {false, true}) {
-    // The restart watch would mark the lease as lost before the release.
-    mcl::LockSet set(client, keys, {.timeout = 1s, .restart_guard = mcl::RestartGuard::off});
+    mcl::LockOptions lock_options{.timeout = 1s};
+    // The restart watch would mark the lease as lost before the release could join a batch.
+    if (is_connection_busy) lock_options.restart_guard = mcl::RestartGuard::off;
+    mcl::LockSet set(client, keys, lock_options);
     set.lock();
     sim::Process([&] {
-      EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(server.address()), "0",
-                             {.restart_guard = mcl::RestartGuard::off})
-                       .try_lock_for(100ms));
+      mcl::Lock waiter(mcl::MemcachedClient(server.address()), "0",
+                       {.restart_guard = lock_options.restart_guard});
+      EXPECT_FALSE(waiter.try_lock_for(100ms));
     }).join();
     sim::sleep(2s);
     for (const std::string& key : keys) server.ask("set memcachedlock:" + key + " 0 0 1\r\nx");
