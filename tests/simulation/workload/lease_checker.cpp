@@ -1,5 +1,7 @@
 #include "workload/lease_checker.hpp"
 
+#include <span>
+
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 #include "wire/record.hpp"
@@ -10,12 +12,24 @@ using namespace std::chrono_literals;
 using memcachedlock::RestartGuard;
 using sim::in_seconds, sim::now, sim::Time;
 
+namespace {
+
+std::string holder_id(std::string_view item, std::string_view host, std::string_view owner) {
+  return fmt::format("{} {} {}", item, host, owner);
+}
+
+}  // namespace
+
 void LeaseChecker::note_write(const std::string& item) {
   for (std::size_t at = 0; at < fleet_.size(); ++at) {
     const auto record = memcachedlock::detail::Record::parse(fleet_[at].get(item));
     if (!record) continue;
     for (const auto& entry : record->entries) {
       if (entry.confirmed) written_.try_emplace({entry.acquisition_id, entry.count}, now());
+    }
+    for (const auto& holder : std::span(record->entries).first(record->holders())) {
+      const std::string_view host = holder.label().substr(0, holder.label().find(':'));
+      last_held_[holder_id(item, host, holder.owner())] = now();
     }
   }
 }
@@ -97,6 +111,20 @@ bool LeaseChecker::may_share_lease(const Attempt& earlier, const Attempt& hold,
          (earlier.ended >= hold.asked || std::ranges::any_of(attempts_, is_acquiring_throughout));
 }
 
+/// An acquire that was granted the lock may still be extending its lease when another thread of the
+/// owner reenters it. The second thread then writes no entry of its own.
+bool LeaseChecker::has_reentered_unreported_lease(const Attempt& other, const Attempt& hold,
+                                                  std::size_t key) const {
+  const bool was_acquiring = other.host == hold.host && other.has(key) &&
+                             other.has_owner_of(hold) &&
+                             std::min(other.acquired, other.ended) >= hold.asked;
+  if (!was_acquiring) return false;
+
+  const auto held = last_held_.find(
+      holder_id("memcachedlock:" + key_name(key), hold.host->name, hold.options.owner.word()));
+  return held != last_held_.end() && held->second >= other.asked && held->second < hold.asked;
+}
+
 void LeaseChecker::admit(Attempt& hold, std::size_t key) {
   for (const auto& [name, token] : hold.tokens) {
     if (hold.is_best_effort != (token == memcachedlock::FencingToken::unsupported()))
@@ -106,6 +134,10 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
   for (const Attempt* const earlier : holds_[key]) {
     if (may_share_lease(*earlier, hold, key))
       hold.entered = std::min(hold.entered, earlier->entered);
+  }
+  for (const Attempt& other : attempts_) {
+    if (has_reentered_unreported_lease(other, hold, key))
+      hold.entered = std::min(hold.entered, other.entered);
   }
   int slots_taken = 1;
   for (Attempt* const earlier : holds_[key]) {

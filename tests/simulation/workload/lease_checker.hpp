@@ -47,6 +47,8 @@ class LeaseChecker {
                                     std::size_t key) const;
   [[nodiscard]] bool may_share_lease(const Attempt& earlier, const Attempt& hold,
                                      std::size_t key) const;
+  [[nodiscard]] bool has_reentered_unreported_lease(const Attempt& other, const Attempt& hold,
+                                                    std::size_t key) const;
   void check_entries(const Attempt& hold) const;
   [[nodiscard]] sim::Time guard_of(const Attempt& hold, std::size_t key, sim::Time loss) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
@@ -59,6 +61,8 @@ class LeaseChecker {
   std::map<std::pair<int, std::size_t>, sim::Time> first_holds_;  // by host and key
   /// When a confirmed entry first had a COUNT, by its acquisition id and that COUNT.
   std::map<std::pair<std::string, std::uint64_t>, sim::Time> written_;
+  /// When a write last left an owner on a host among the holders of an item, by holder_id().
+  std::map<std::string, sim::Time> last_held_;
 };
 
 }  // namespace workload
