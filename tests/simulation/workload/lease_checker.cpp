@@ -118,7 +118,8 @@ bool LeaseChecker::has_reentered_unreported_lease(const Attempt& other, const At
   const bool was_acquiring = other.host == hold.host && other.has(key) &&
                              other.has_owner_of(hold) &&
                              std::min(other.acquired, other.ended) >= hold.asked;
-  if (!was_acquiring) return false;
+  const bool is_lease_known = hold.entered < hold.asked;
+  if (!was_acquiring || is_lease_known) return false;
 
   const auto held = last_held_.find(
       holder_id("memcachedlock:" + key_name(key), hold.host->name, hold.options.owner.word()));
