@@ -74,6 +74,13 @@ TEST(ServerClocks, KeepTheirOffsetWhileTheServersClockStandsStill) {
   EXPECT_GE(estimate_after({{0, 0}, {9'000, 8'900}}), 9'002);
 }
 
+// A server that resumes at 63 s serves a later request before it updates its clock, and an earlier
+// one afterward.
+TEST(ServerClocks, KeepTheirOffsetIfReadingsAreServedOutOfOrder) {
+  EXPECT_GE(estimate_after({{0, 0}, {60, 63}, {61, 0}}), 63);
+  EXPECT_GE(estimate_after({{0, 0}, {60, 63}, {61, 0}, {62, 0}}), 64);
+}
+
 TEST(ServerClocks, FollowAClockThatHasFallenBehindPermanently) {
   EXPECT_LE(estimate_after({{0, 0}, {3'600, 10}, {3'601, 11}}), 16);
   EXPECT_LE(estimate_after({{0, 0}, {20'000, 19'980}, {40'000, 39'960}, {60'000, 59'940}}), 59'965);

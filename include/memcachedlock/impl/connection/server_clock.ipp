@@ -53,7 +53,8 @@ nanoseconds first_offset(const ClockReading& reading) {
 /// would expire leases early (PROTOCOL.md, "Rules of leases").
 nanoseconds next_offset(nanoseconds offset, const ClockReading& previous,
                         const ClockReading& reading) {
-  if (reading.time == previous.time) return offset;
+  // The time can decrease, because requests on different connections may be served out of order.
+  if (reading.time <= previous.time) return offset;
 
   const nanoseconds elapsed = reading.sent_at - previous.sent_at;
   const nanoseconds max_drift = with_clock_drift(elapsed) - elapsed;
