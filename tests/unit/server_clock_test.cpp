@@ -81,6 +81,11 @@ TEST(ServerClocks, KeepTheirOffsetIfReadingsAreServedOutOfOrder) {
   EXPECT_GE(estimate_after({{0, 0}, {60, 63}, {61, 0}, {62, 0}}), 64);
 }
 
+TEST(ServerClocks, KeepTheirOffsetIfTheClockLagsBeforeAndAfterAnIdlePeriod) {
+  EXPECT_GE(estimate_after({{0, 0}, {20, 10}, {9'000, 8'990}}), 9'002);
+  EXPECT_GE(estimate_after({{0, 0}, {9'000, 8'990}, {9'020, 9'010}}), 9'022);
+}
+
 TEST(ServerClocks, FollowAClockThatHasFallenBehindPermanently) {
   EXPECT_LE(estimate_after({{0, 0}, {3'600, 10}, {3'601, 11}}), 16);
   EXPECT_LE(estimate_after({{0, 0}, {20'000, 19'980}, {40'000, 39'960}, {60'000, 59'940}}), 59'965);

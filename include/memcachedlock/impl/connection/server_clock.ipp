@@ -49,19 +49,24 @@ nanoseconds first_offset(const ClockReading& reading) {
   return use_wall_clock ? wall_clock_offset : offset;
 }
 
+nanoseconds max_drift_in(nanoseconds interval) { return with_clock_drift(interval) - interval; }
+
 /// A low reading proves nothing, because a clock that has stood still later jumps forward, and
 /// would expire leases early (PROTOCOL.md, "Rules of leases").
-nanoseconds next_offset(nanoseconds offset, const ClockReading& previous,
-                        const ClockReading& reading) {
+nanoseconds next_offset(nanoseconds offset, nanoseconds previous_interval,
+                        const ClockReading& previous, const ClockReading& reading) {
   // The time can decrease, because requests on different connections may be served out of order.
   if (reading.time <= previous.time) return offset;
 
   const nanoseconds elapsed = reading.sent_at - previous.sent_at;
-  const nanoseconds max_drift = with_clock_drift(elapsed) - elapsed;
-  const nanoseconds after_drift = std::max(offset - max_drift, offset_of(previous));
+  // Only drift that the previous reading could show counts, because an idle period after that
+  // reading cannot explain why it was low.
+  const nanoseconds drift = max_drift_in(std::min(elapsed, previous_interval));
+  const nanoseconds after_drift = std::max(offset - drift, offset_of(previous));
   // memcached has updated its clock since the previous reading, so the clock lags by at most
   // `elapsed`. Any further difference is permanent, as after a pause of a virtual machine.
-  const nanoseconds upper_bound = offset_of(reading) + elapsed + max_drift - max_tick_interval;
+  const nanoseconds upper_bound =
+      offset_of(reading) + with_clock_drift(elapsed) - max_tick_interval;
   return std::max(offset_of(reading), std::min(after_drift, upper_bound));
 }
 
@@ -98,10 +103,11 @@ bool ServerClock::add(const ClockReading& reading) {
   const bool is_new_incarnation = last_reading_sent_at_ == Clock::time_point::min() ||
                                   server_start_time != last_reading_.time - last_reading_.uptime ||
                                   reading.pid != last_reading_.pid;
-  const Offset offset = is_new_incarnation
-                            ? first_offset(reading)
-                            : next_offset(server_clock_offset_.load(), last_reading_, reading);
+  const Offset offset = is_new_incarnation ? first_offset(reading)
+                                           : next_offset(server_clock_offset_.load(),
+                                                         last_interval_, last_reading_, reading);
   server_clock_offset_.store(offset, std::memory_order_relaxed);
+  last_interval_ = is_new_incarnation ? nanoseconds(0) : reading.sent_at - last_reading_.sent_at;
   last_reading_ = reading;
   last_reading_sent_at_ = reading.sent_at;
 
