@@ -111,15 +111,15 @@ bool LeaseChecker::may_share_lease(const Attempt& earlier, const Attempt& hold,
          (earlier.ended >= hold.asked || std::ranges::any_of(attempts_, is_acquiring_throughout));
 }
 
-/// An acquire that was granted the lock may still be extending its lease when another thread of the
-/// owner reenters it. The second thread then writes no entry of its own.
-bool LeaseChecker::has_reentered_unreported_lease(const Attempt& other, const Attempt& hold,
-                                                  std::size_t key) const {
-  const bool was_acquiring = other.host == hold.host && other.has(key) &&
-                             other.has_owner_of(hold) &&
-                             std::min(other.acquired, other.ended) >= hold.asked;
+/// Another thread of the owner can reenter a lease while its acquire is still extending it, or
+/// while its asynchronous release has not begun. That thread then writes no entry of its own.
+bool LeaseChecker::has_reentered_lease_of(const Attempt& other, const Attempt& hold,
+                                          std::size_t key) const {
+  if (other.host != hold.host || !other.has(key) || !other.has_owner_of(hold)) return false;
+  const bool was_in_flight =
+      !other.has_returned || std::min(other.acquired, other.ended) >= hold.asked;
   const bool is_lease_known = hold.entered < hold.asked;
-  if (!was_acquiring || is_lease_known) return false;
+  if (!was_in_flight || is_lease_known) return false;
 
   const auto held = last_held_.find(
       holder_id("memcachedlock:" + key_name(key), hold.host->name, hold.options.owner.word()));
@@ -137,7 +137,7 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
       hold.entered = std::min(hold.entered, earlier->entered);
   }
   for (const Attempt& other : attempts_) {
-    if (has_reentered_unreported_lease(other, hold, key))
+    if (has_reentered_lease_of(other, hold, key))
       hold.entered = std::min(hold.entered, other.entered);
   }
   int slots_taken = 1;

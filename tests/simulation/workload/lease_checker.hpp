@@ -47,8 +47,8 @@ class LeaseChecker {
                                     std::size_t key) const;
   [[nodiscard]] bool may_share_lease(const Attempt& earlier, const Attempt& hold,
                                      std::size_t key) const;
-  [[nodiscard]] bool has_reentered_unreported_lease(const Attempt& other, const Attempt& hold,
-                                                    std::size_t key) const;
+  [[nodiscard]] bool has_reentered_lease_of(const Attempt& other, const Attempt& hold,
+                                            std::size_t key) const;
   void check_entries(const Attempt& hold) const;
   [[nodiscard]] sim::Time guard_of(const Attempt& hold, std::size_t key, sim::Time loss) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
