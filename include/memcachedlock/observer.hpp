@@ -112,7 +112,7 @@ enum class GrantKind {
 /// | `locks_back`      | none                                |
 /// | `degraded_quorum` | `unavailable` or `servers_differ`   |
 enum class WarningKind {
-  lost_lease,      ///< A lease was lost, and the application has not noticed.
+  lost_lease,      ///< A lease was lost, and no result or exception has reported it.
   unlocked_run,    ///< A call is running unlocked because memcached is unavailable.
   failing_worker,  ///< A LockedWorker cannot acquire its lock, or its function threw.
   outage,          ///< An acquisition is waiting for memcached to recover.

@@ -242,10 +242,11 @@ TEST_F(Warnings, LeaveALossToWhatReportsIt) {
     EXPECT_THROW(lock.lock(), mcl::LeaseLost);
   }
   {
-    const std::lock_guard held(lock);
+    lock.lock();
     const std::stop_token lost = lock.lost();
     outlast_the_lease();
     EXPECT_TRUE(lost.stop_requested());
+    EXPECT_EQ(lock.release(), mcl::Release::lost);
   }
   EXPECT_EQ(said(), "");
 }

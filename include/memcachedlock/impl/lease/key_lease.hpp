@@ -110,8 +110,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// a warning if the holder has never requested a stop token with lost(), because that holder
   /// would otherwise learn of the loss only at its release, which may never come.
   void announce_if_lost();
-  /// Records that the application has learned of the loss through a result, an exception or a token
-  /// from lost(), so that warn_if_lost() stays silent.
+  /// Records that the application has learned of the loss through a result or an exception, so that
+  /// warn_if_lost() stays silent. A token from lost() does not count, because nobody may check it.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
   /// Schedules a report of the loss for 10 s after the lease expires, in case no release has
   /// reported it by then. Does nothing if the watchdog is already running. Most leases have no

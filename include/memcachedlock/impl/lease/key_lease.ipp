@@ -70,10 +70,7 @@ FencingToken KeyLease::token_of(std::string_view key) const {
 std::stop_token KeyLease::lost() {
   if (is_inherited()) return stopped_token();
   if (const auto now = Clock::now(); now >= loss_deadline()) mark_lost();
-  if (state() == State::lost) {
-    note_reported_loss();
-    announce_loss();
-  }
+  if (state() == State::lost) announce_loss();
   try {
     start_watchdog();
   } catch (const std::exception&) {
@@ -107,9 +104,8 @@ void KeyLease::announce_loss() {
 
 void KeyLease::announce_if_lost() {
   if (state() != State::lost) return;
-  if (loss_signal_.was_token_requested()) note_reported_loss();
   announce_loss();
-  warn_if_lost();
+  if (!loss_signal_.was_token_requested()) warn_if_lost();
 }
 
 void KeyLease::warn_if_lost() noexcept {

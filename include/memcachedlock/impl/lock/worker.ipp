@@ -264,6 +264,9 @@ class LockedWorker::State {
       stop_reason = "the worker function threw an exception of unknown type";
     }
     exit_if_forked();
+    // The worker reports a lost or expiring lease itself, so unlock() must not warn again.
+    if (lease.remaining() <= stop_margin_)
+      static_cast<detail::KeyLease&>(*lease.view_).note_reported_loss();
     if (!stop_reason.empty())
       was_cancelled_by_stop ? record_failure_in_status(stop_reason) : report_failure(stop_reason);
     {
