@@ -114,6 +114,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     // A ZLock may proceed without the lock, because it only reduces contention in front of a
     // transactional store, which rejects conflicting writes itself.
     if (spec().type == LockType::zlock) {
+      lease->warn_if_lost();
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
     }

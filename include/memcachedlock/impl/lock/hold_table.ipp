@@ -135,10 +135,12 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
       hold.thread = thread;
   }
   if (is_reentry_ && !spec.is_reentrant()) {
-    throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),
-                            fmt::format("memcachedlock: \"{}\" is already held by this object; use "
-                                        "an RLock for reentrant locking",
-                                        spec.key.text()));
+    throw std::system_error(
+        std::make_error_code(std::errc::resource_deadlock_would_occur),
+        fmt::format("memcachedlock: \"{}\" is already held by this object{}; {}", spec.key.text(),
+                    outer_hold->is_lost() ? ", although its lease was lost" : "",
+                    outer_hold->is_held() ? "use an RLock for reentrant locking, or unlock() first"
+                                          : missed_unlock_advice));
   }
 
   auto staged_hold = state->find(state->reusable_holds, thread, HoldFilter::own);
