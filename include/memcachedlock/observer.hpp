@@ -126,7 +126,7 @@ enum class WarningKind {
   wrong_result,
   early_end,            ///< memcached did not confirm a minimum lock time (`at_least`).
   deadlock,             ///< A ZLock call is running unlocked to break a deadlock.
-  slow_holder,          ///< A ZLock has been waiting for the same holder for several seconds.
+  slow_holder,          ///< A call has been waiting a long time for the same holder.
   conflict_under_lock,  ///< A call conflicted in every attempt although it held its ZLock.
   no_retry,             ///< An argument prevents a call from being retried after a conflict.
   overloaded,           ///< An acquisition was rejected because of LockOptions::max_pending.

@@ -133,7 +133,7 @@ class KeyAcquire : public Operation {
   /// Warns, once per acquire, if a restart guard is delaying the lock.
   void warn_of_restart_guard();
   /// Warns that the acquire is waiting for memcached to recover (OnUnavailable::retry).
-  void warn_of_outage(const std::exception& error) const;
+  void warn_of_outage(const std::exception& error);
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
@@ -164,6 +164,7 @@ class KeyAcquire : public Operation {
   unsigned process_generation_ = process_generation();
   Clock::time_point blocked_until_{};
   bool is_contended_ = false;
+  bool has_warned_ = false;  // Whether another warning already explains this wait.
   bool has_warned_of_restart_guard_ = false;
   // Whether the warning about waiting while holding another lock may still be issued. Cleared once
   // it was issued, or if the thread holds no other lock or is waiting for itself.

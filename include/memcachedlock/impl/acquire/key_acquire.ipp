@@ -77,6 +77,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
       warn_of_self_wait();
       warn_of_nested_wait(next->due);
     }
+    if (is_contended_ && next && !has_warned_)
+      warn_of_local_holder(routed_lock(), blocking_lock(), Clock::now() - started_at_);
   }
   return detect_fork() ? NextStep::now_at(server()) : next;
 }
@@ -278,6 +280,7 @@ void KeyAcquire::warn_of_self_wait() {
   blocking_own_lease_ = own_lease;
   const char* const advice = self_wait_advice(*own_lease, spec());
   own_lease->known_loss_cause = advice;
+  has_warned_ = true;
   routed_lock().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}",
                      spec().key.text(), advice);
 }
@@ -291,6 +294,7 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   if (may_warn_of_nested_wait_) due = std::min(due, started_at_ + warn_after);
   if (may_warn_of_nested_wait_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
+  has_warned_ = true;
   routed_lock().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "
@@ -303,6 +307,7 @@ void KeyAcquire::warn_of_restart_guard() {
   const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
   if (seconds_left == 0 || std::exchange(has_warned_of_restart_guard_, true)) return;
+  has_warned_ = true;
   routed_lock().warn(
       WarningKind::restart_guard,
       "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
@@ -310,7 +315,8 @@ void KeyAcquire::warn_of_restart_guard() {
       spec().key.text(), seconds_left);
 }
 
-void KeyAcquire::warn_of_outage(const std::exception& error) const {
+void KeyAcquire::warn_of_outage(const std::exception& error) {
+  has_warned_ = true;
   routed_lock().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
 }
 

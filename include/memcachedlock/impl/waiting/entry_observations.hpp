@@ -9,6 +9,7 @@
 #pragma once
 
 #include <chrono>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -34,6 +35,12 @@ namespace memcachedlock::detail {
 /// Returns true if the lock's first holder has been the same for at least `time`, according to
 /// observe_entries(). Returns true only once per holder, so that the caller warns only once.
 [[nodiscard]] bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time);
+
+/// Returns HOST:PID:THREAD of a holder in this process if nobody has been granted the lock for
+/// `time`, unless this hold has already been reported. Reservations and expired leases do not
+/// count.
+[[nodiscard]] std::optional<std::string> take_slow_local_holder(const RoutedLock& lock,
+                                                                Clock::duration time);
 
 /// Returns when the current period of contention began, which is estimated as the time since which
 /// this process has polled the lock without a long gap.

@@ -25,6 +25,8 @@ struct RecordObservation {
   std::string holder;
   /// When the first holder was first seen. Reset once its long hold has been reported.
   std::optional<Clock::time_point> holder_since;
+  std::string local_holder;           ///< The label of a holder in this process, if there is one.
+  Clock::time_point last_grant_at{};  ///< When the newest holder was first seen.
   Clock::time_point contended_since{};
   Clock::time_point observed_at{};
 };
@@ -90,6 +92,7 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
                                holders.front().has_id(observation.entries.front().acquisition_id);
   if (!has_same_holder) observation.holder_since = now;
 
+  observation.local_holder.clear();
   auto search_start = observation.entries.begin();
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
     const Entry& entry = record.entries[index];
@@ -103,6 +106,12 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
         since[index] = old_entry->since;
       search_start = old_entry + 1;
     }
+    if (!is_holder) continue;
+
+    if (old_entry == observation.entries.end()) observation.last_grant_at = now;
+    const bool is_in_use = !entry.reserved && now - since[index] < entry.lease;
+    if (is_in_use && belongs_to_this_process(entry.acquisition_id))
+      observation.local_holder = entry.label();
   }
   observation.entries.resize(tracked_entry_count);
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
@@ -126,6 +135,16 @@ bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time) {
     return false;
   observation.holder_since.reset();
   return true;
+}
+
+std::optional<std::string> take_slow_local_holder(const RoutedLock& lock, Clock::duration time) {
+  EntryObservations& observations = EntryObservations::instance();
+  const MutexLock guard(observations.mutex);
+  RecordObservation& observation = observations.of(lock, Clock::now());
+  const bool is_queue_moving = observation.observed_at - observation.last_grant_at < time;
+  if (is_queue_moving || observation.local_holder.empty() || !observation.holder_since) return {};
+  observation.holder_since.reset();
+  return observation.local_holder;
 }
 
 Clock::time_point contended_since(const RoutedLock& lock) noexcept {

@@ -8,9 +8,14 @@
 namespace memcachedlock::detail {
 
 /// Warns if `holder` has blocked a ZLock for several seconds. The process warns only once per
-/// acquisition. Other lock types do not warn, because they may protect long-running jobs. Must be
-/// called after observe_entries().
+/// acquisition. Must be called after observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
+
+/// Warns if a call has waited a whole lease for a holder in its own process, which may in turn be
+/// waiting for that call. Holders in other processes do not count, because they may run long jobs.
+/// `blocking_lock` is the replica at which the call waits, or else `lock` itself.
+void warn_of_local_holder(const RoutedLock& lock, const RoutedLock& blocking_lock,
+                          Clock::duration waited);
 
 /// Warns if this process has waited a long time for a holder whose lease has now expired.
 void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder, std::string_view reason,
@@ -31,7 +36,8 @@ void report_recovery(const RoutedLock& lock) noexcept;
 void warn_if_server_evicts(const RoutedLock& lock) noexcept;
 
 /// Marks the current thread as a candidate in leader election, for which waiting until the holder
-/// dies is normal. Suppresses warn_of_dead_holder(), and sets Event::is_standby().
+/// dies is normal. Suppresses the warnings about dead and local holders, and sets
+/// Event::is_standby().
 class StandbyScope {
  public:
   StandbyScope() noexcept;

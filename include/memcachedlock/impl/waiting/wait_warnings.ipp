@@ -1,5 +1,6 @@
 #include "wait_warnings.hpp"
 
+#include <algorithm>
 #include <chrono>
 
 #include "../base/text.hpp"
@@ -9,7 +10,16 @@ namespace memcachedlock::detail {
 
 namespace {
 
+constexpr std::chrono::seconds min_slow_hold{3};
+
 thread_local bool is_in_standby_scope = false;
+
+const char* advice_on_slow_holder(const LockOptions& options) {
+  if (options.renew) return "; with renew, only max_hold limits how long a call keeps its key";
+  if (options.timeout > min_slow_hold)
+    return ", or give its ZLock a shorter timeout, after which other writers overtake it";
+  return "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its timeout";
+}
 
 const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
   if (spec.type != LockType::zlock) {
@@ -35,18 +45,27 @@ std::string slow_server_hint(const RoutedLock& lock) noexcept {
 }  // namespace
 
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
-  constexpr std::chrono::seconds warn_after{3};
-  if (lock->type != LockType::zlock || !should_warn_of_long_hold(lock, warn_after)) return;
+  if (lock->type != LockType::zlock || !should_warn_of_long_hold(lock, min_slow_hold)) return;
 
-  const char* const advice =
-      lock->options.timeout > warn_after
-          ? ", or give its ZLock a shorter timeout, after which other writers overtake it"
-          : "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its "
-            "timeout";
   lock.warn(WarningKind::slow_holder,
             "writers of \"{}\" are waiting for {}, which has held the lock for over {} s; find out "
             "why that call is slow or blocked{}",
-            lock->key.text(), holder.label(), warn_after.count(), advice);
+            lock->key.text(), holder.label(), min_slow_hold.count(),
+            advice_on_slow_holder(lock->options));
+}
+
+void warn_of_local_holder(const RoutedLock& lock, const RoutedLock& blocking_lock,
+                          Clock::duration waited) {
+  const auto warn_after = std::max<Clock::duration>(min_slow_hold, lock->options.timeout);
+  if (waited < warn_after || lock->is_replica || is_in_standby_scope) return;
+  const auto holder = take_slow_local_holder(blocking_lock, warn_after);
+  if (!holder) return;
+  lock.warn(
+      WarningKind::slow_holder,
+      "a call has waited {} s for \"{}\", which is held by {} in this process; if that holder "
+      "is waiting for this call, they are deadlocked, so release the lock before waiting, or "
+      "pass the holder's Lease instead of locking again",
+      waited / std::chrono::seconds(1), lock->key.text(), *holder);
 }
 
 void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder, std::string_view reason,
