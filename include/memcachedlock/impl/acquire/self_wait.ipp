@@ -105,8 +105,10 @@ std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
 
 void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration waited) noexcept {
   for_each_other_own_lease(wanted_lock, [&](const auto& lease) {
-    if (lease->renewal_policy().has_auto_renewal() || waited < lease->renewal_policy().length() / 2)
-      return;
+    if (lease->renewal_policy().has_auto_renewal()) return;
+    const bool has_expired_during_wait =
+        lease->is_nearly_expired() && Clock::now() - waited < lease->loss_deadline();
+    if (!has_expired_during_wait && waited < lease->renewal_policy().length() / 2) return;
     lease->known_loss_cause =
         "the thread was waiting for another lock during the lease; always lock keys in the same "
         "order, or lock them all in one call";
