@@ -24,6 +24,8 @@ class Holding;
 class LeaseView;
 /// Returns the advice for the LeaseLost message about this lease.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
+/// Returns the suffix that names the lease's scope in a message, or "" if it has none.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::string lease_scope_suffix(const Lease& lease);
 /// Logs a warning if the lease was lost, for callers that cannot throw LeaseLost.
 MEMCACHEDLOCK_EXPORT void warn_if_lost(const Lease& lease) noexcept;
 }  // namespace detail
@@ -86,6 +88,7 @@ class MEMCACHEDLOCK_EXPORT Lease {
   friend class LockedWorker;
   /// @cond
   friend const char* detail::loss_advice(const Lease& lease) noexcept;
+  friend std::string detail::lease_scope_suffix(const Lease& lease);
   friend void detail::warn_if_lost(const Lease& lease) noexcept;
   /// @endcond
   MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;

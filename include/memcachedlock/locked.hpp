@@ -165,7 +165,7 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
         return runner_.template run<Result>(*key, limits, callable, std::forward<Args>(args)...);
 
       // The key function requested a call without a lock.
-      if (limits.is_late()) limits.give_up({});
+      if (limits.is_late()) limits.give_up({}, {});
       return static_cast<Result>(detail::call(callable, Lease(), std::forward<Args>(args)...));
     }
   }

@@ -52,10 +52,13 @@ struct RunLockable {
     if (!limits.acquires_in_time(
             lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits); })) {
       limits.check_restart_guard(lock);
-      if (is_shorter || limits.is_late()) limits.give_up(key);
+      std::string suffix;
+      if constexpr (std::is_convertible_v<decltype(lock)&, LockRef>)
+        suffix = detail::lock_scope_suffix(lock);
+      if (is_shorter || limits.is_late()) limits.give_up(key, suffix);
       throw TimedOut("timed out waiting for \"" + key + "\" after " +
                          std::to_string(max_wait->count()) +
-                         " ms; increase the wait timeout, or find the holder",
+                         " ms; increase the wait timeout, or find the holder" + suffix,
                      key);
     }
     return detail::run_and_release<Result>(lock, key, callable, std::forward<Args>(args)...);

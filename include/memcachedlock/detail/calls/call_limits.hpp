@@ -29,6 +29,9 @@ struct CallSkipped {};
 /// which grants no locks after a memcached restart until earlier leases have expired.
 MEMCACHEDLOCK_EXPORT void throw_if_any_guarded(LockRef lock);
 
+/// Returns the suffix that names the lock's scope in a message, or "" if it has none.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::string lock_scope_suffix(LockRef lock);
+
 struct CallLimits {
   using Clock = std::chrono::steady_clock;
 
@@ -64,12 +67,12 @@ struct CallLimits {
     }
   }
   /// Throws CallSkipped or TimedOut for a call that has used up time_left(). `key` is empty if the
-  /// lock has no key.
-  [[noreturn]] void give_up(const std::string& key) const {
+  /// lock has no key, and `suffix` names its scope.
+  [[noreturn]] void give_up(const std::string& key, const std::string& suffix) const {
     if (skip_if_held && !is_late()) throw CallSkipped();
     const std::string name = key.empty() ? key : Key({}, {}, key).text();
     throw TimedOut("the deadline passed before the function started" +
-                       (name.empty() ? name : " (key \"" + name + "\")"),
+                       (name.empty() ? name : " (key \"" + name + "\")") + suffix,
                    name);
   }
 
@@ -108,7 +111,7 @@ struct CallLimits {
     });
     if (is_acquired) return;
     check_restart_guard(lock);
-    give_up(LockRef(lock).key());
+    give_up(LockRef(lock).key(), detail::lock_scope_suffix(lock));
   }
 };
 

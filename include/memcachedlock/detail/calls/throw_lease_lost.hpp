@@ -31,7 +31,7 @@ inline std::string describe_keys(const std::vector<std::string>& keys) {
   throw LeaseLost(
       "the lease on \"" + name.text() + "\"" + token_text +
           " was lost before the work finished, so another holder may have run concurrently; " +
-          loss_advice(lease),
+          loss_advice(lease) + lease_scope_suffix(lease),
       name.text(), server);
 }
 

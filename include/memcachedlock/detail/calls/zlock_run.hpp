@@ -184,7 +184,7 @@ class ZLockRun {
 
     if (limits_.skip_if_held || limits_.is_late()) {
       limits_.check_restart_guard(lock_);
-      limits_.give_up(LockRef(lock_).key());
+      limits_.give_up(LockRef(lock_).key(), detail::lock_scope_suffix(lock_));
     }
     const OuterWait wait_strategy =
         detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());

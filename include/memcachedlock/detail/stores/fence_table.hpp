@@ -70,7 +70,8 @@ class FenceTable {
   void fence(const std::string& key, const FencingToken& token,
              const Lease* lease = nullptr) const {
     if (!token) return;
-    if (token == FencingToken::refused()) throw_held_by_other_thread(key);
+    const std::string suffix = lease != nullptr ? lease_scope_suffix(*lease) : std::string();
+    if (token == FencingToken::refused()) throw_held_by_other_thread(key, suffix);
     if (token == FencingToken::unsupported()) {
       throw InvalidOption("cannot fence \"" + Key({}, {}, key).text() +
                           "\", because best-effort mode has no fencing tokens; lock this key in "
@@ -79,10 +80,10 @@ class FenceTable {
     for (const std::string& row : row_names_for_key(key)) {
       const bool is_stored = lease != nullptr ? store_leased_token_in_key_row(row, token)
                                               : store_unless_stale(row, token);
-      if (!is_stored) throw_stale_token(key, token, other_lock_advice);
+      if (!is_stored) throw_stale_token(key, token, suffix + other_lock_advice);
     }
     if (lease != nullptr && !store_unless_stale(row_name_for_lock(key, lease->key_space()), token))
-      throw_stale_token(key, token, "");
+      throw_stale_token(key, token, suffix);
   }
 
   void fence(const Lease& lease) const {
@@ -165,20 +166,22 @@ class FenceTable {
   }
 
   [[noreturn]] static void throw_stale_token(const std::string& key, const FencingToken& token,
-                                             const char* advice) {
+                                             const std::string& suffix) {
     const Key name({}, {}, key_of_token(key));
     throw LeaseLost("a later holder of \"" + name.text() +
                         "\" has already written, so the write with fencing token " +
                         token.to_string() + " is rejected; roll back the transaction and retry" +
-                        advice,
+                        suffix,
                     name.text());
   }
 
-  [[noreturn]] static void throw_held_by_other_thread(const std::string& key) {
+  [[noreturn]] static void throw_held_by_other_thread(const std::string& key,
+                                                      const std::string& suffix) {
     const Key name({}, {}, key);
     throw LeaseLost("\"" + name.text() +
                         "\" is held by another thread of the lock object; pass a copy of that "
-                        "thread's lease() to the thread that writes",
+                        "thread's lease() to the thread that writes" +
+                        suffix,
                     name.text());
   }
 

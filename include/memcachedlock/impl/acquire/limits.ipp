@@ -79,8 +79,8 @@ void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
-          "lock is granted until earlier leases have expired; the restart guard ends in {} ms",
-          lock->key.text(), lock.server().name(), remaining_ms),
+          "lock is granted until earlier leases have expired; the restart guard ends in {} ms{}",
+          lock->key.text(), lock.server().name(), remaining_ms, scope_suffix(lock->options.scope)),
       lock->key.text(), lock.server().name());
 }
 
@@ -89,16 +89,17 @@ void throw_timed_out(const RoutedLock& lock) {
   std::string advice = timeout_advice(lock.server().round_trips());
   if (const auto own_lease = find_blocking_own_lease(*lock))
     advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));
-  throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}", lock->key.text(),
-                             lock.server().name(), lock->options.max_wait.count(), advice),
+  throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}{}", lock->key.text(),
+                             lock.server().name(), lock->options.max_wait.count(),
+                             scope_suffix(lock->options.scope), advice),
                  lock->key.text(), lock.server().name());
 }
 
 void throw_overloaded(const RoutedLock& lock) {
   throw Overloaded(
-      fmt::format(
-          "too many pending calls for \"{}\" in this process (max_pending is {}); try again later",
-          lock->key.text(), lock->options.max_pending),
+      fmt::format("too many pending calls for \"{}\" in this process (max_pending is {}); try "
+                  "again later{}",
+                  lock->key.text(), lock->options.max_pending, scope_suffix(lock->options.scope)),
       lock->key.text(), lock.server().name());
 }
 

@@ -82,6 +82,8 @@ template <class Kind>
 
 /// Returns the suffix that names the key in an error message, or "" if `key` is empty.
 std::string key_suffix_for_message(std::string_view key);
+/// Returns the suffix that names the scope in an error or a warning, or "" if `scope` is empty.
+std::string scope_suffix(std::string_view scope);
 
 /// An error that one waiter got from a server, stored so that the waiters queued behind it can fail
 /// in the same way. Each of them throws its own exception, which names its own key.

@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include "text.hpp"
+
 namespace memcachedlock::detail {
 
 void throw_no_response(std::chrono::milliseconds limit) {
@@ -12,6 +14,10 @@ void throw_no_response(std::chrono::milliseconds limit) {
 
 std::string key_suffix_for_message(std::string_view key) {
   return key.empty() ? std::string() : fmt::format(" (key \"{}\")", key);
+}
+
+std::string scope_suffix(std::string_view scope) {
+  return scope.empty() ? std::string() : fmt::format(" (scope \"{}\")", excerpt(scope));
 }
 
 SharedFailure SharedFailure::of(const Error& error) {

@@ -48,6 +48,10 @@ const char* detail::loss_advice(const Lease& lease) noexcept {
   return lease.view_ ? lease.view_->loss_advice() : short_lease_advice;
 }
 
+std::string detail::lease_scope_suffix(const Lease& lease) {
+  return lease.view_ ? scope_suffix(lease.view_->spec().options.scope) : std::string();
+}
+
 void detail::warn_if_lost(const Lease& lease) noexcept {
   if (lease.view_) lease.view_->warn_if_lost();
 }

@@ -90,6 +90,10 @@ bool try_lock_before_wait(LockRef lock, const std::stop_token& stop) {
   return lock.core().try_lock_before_wait(stop);
 }
 
+std::string lock_scope_suffix(LockRef lock) {
+  return scope_suffix(lock.core().keys()->first().options.scope);
+}
+
 void throw_if_any_guarded(LockRef lock) {
   for (const SharedSpec& spec : lock.core().keys()->specs)
     throw_if_blocked_by_restart_guard(RoutedLock(spec));

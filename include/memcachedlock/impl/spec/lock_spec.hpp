@@ -16,6 +16,7 @@
 
 #include "../base/default_observer.hpp"
 #include "../base/event_buffer.hpp"
+#include "../base/failure.hpp"
 #include "../cluster/cluster.hpp"
 #include "../cluster/server_poller.hpp"
 #include "key_stats.hpp"
@@ -244,7 +245,8 @@ class RoutedLock {
     if (spec_->is_replica && !is_detected_only_by_replica) return;
 
     const ClientOptions& options = spec_->cluster->options();
-    const std::string text = fmt::format(format, std::forward<Args>(args)...);
+    std::string text = fmt::format(format, std::forward<Args>(args)...);
+    if (kind != WarningKind::locks_back) text += scope_suffix(spec_->options.scope);
     if (!options.observer) return report_warning(kind, text);
 
     notify_warning(options, kind, text);
