@@ -9,15 +9,34 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the start of a shell command that runs the tool on `servers`. It includes the client's
-/// prefix, because the command would otherwise act on another application's server list.
-inline std::string tool_command(const std::string& servers, const ClientOptions& options) {
-  std::string command = "memcachedlock --servers " + servers;
-  if (options.prefix == ClientOptions().prefix) return command;
+/// Returns `text` as one literal word for a POSIX shell.
+inline std::string shell_quoted(const std::string& text) {
+  std::string word = "'";
+  for (const char c : text) word += c == '\'' ? R"('\'')" : std::string(1, c);
+  return word + '\'';
+}
 
-  command += " --prefix '";
-  for (const char c : options.prefix) command += c == '\'' ? R"('\'')" : std::string(1, c);
-  return command + '\'';
+/// Returns an option to append to a command, or "" if `value` is empty.
+inline std::string tool_option(const std::string& name, const std::string& value) {
+  return value.empty() ? value : ' ' + name + ' ' + shell_quoted(value);
+}
+
+/// Returns the start of a shell command that runs the tool on `servers`, with the options that it
+/// needs to see the same locks as the client. The command never includes the password.
+inline std::string tool_command(const std::string& servers, const ClientOptions& options) {
+  const bool is_plain =
+      servers.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789.,:/_-") == std::string::npos;
+  std::string command = "memcachedlock --servers " + (is_plain ? servers : shell_quoted(servers));
+  if (options.prefix != ClientOptions().prefix)
+    command += " --prefix " + shell_quoted(options.prefix);
+  if (options.best_effort) command += " --best-effort";
+  if (const auto& tls = options.tls) {
+    command += " --tls" + tool_option("--tls-ca", tls->ca_file) +
+               tool_option("--tls-cert", tls->certificate_file) +
+               tool_option("--tls-key", tls->key_file) +
+               tool_option("--tls-name", tls->server_name);
+  }
+  return command + tool_option("--sasl-user", options.sasl_user);
 }
 
 }  // namespace memcachedlock::detail

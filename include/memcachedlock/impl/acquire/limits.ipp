@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <string>
 
+#include "../base/text.hpp"
+#include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
 #include "self_wait.hpp"
@@ -27,13 +29,28 @@ bool has_usable_quorum(const LockSpec& spec) {
   return usable_servers >= spec.quorum_size();
 }
 
+/// Advises `inspect` only if the lock's name can be printed unchanged, because that command would
+/// otherwise look up a different lock and call it free.
+std::string find_holder_advice(const RoutedLock& lock) {
+  const std::string& scope = lock->options.scope;
+  const std::string tool = tool_command(lock.membership().list->text(), lock->cluster->options());
+  if (lock->key.text() != lock->key.given() || excerpt(scope) != scope)
+    return fmt::format(
+        "find the holder with `{} list`, because the lock's name is shortened or escaped here",
+        tool);
+  return fmt::format("find the holder with `{}{} inspect {}{}`", tool,
+                     tool_option("--scope", scope), lock->key.text().starts_with('-') ? "-- " : "",
+                     shell_quoted(lock->key.text()));
+}
+
 /// A call can time out behind another thread's request to a hung server, although nobody holds the
 /// lock.
-std::string timeout_advice(const RoundTripTimes& round_trips) {
+std::string timeout_advice(const RoutedLock& lock) {
+  const RoundTripTimes& round_trips = lock.server().round_trips();
   constexpr std::chrono::milliseconds tolerated_jitter{50};
   const auto delay = std::chrono::floor<std::chrono::milliseconds>(round_trips.unresponsive_for());
   if (delay < round_trips.typical() + tolerated_jitter)
-    return "; increase max_wait, or find the holder with `memcachedlock inspect`";
+    return "; increase max_wait, or " + find_holder_advice(lock);
   return fmt::format(
       ": the server has not responded for {} ms; check the network, and whether memcached is hung "
       "or overloaded",
@@ -86,7 +103,7 @@ void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
 
 void throw_timed_out(const RoutedLock& lock) {
   throw_if_blocked_by_restart_guard(lock);
-  std::string advice = timeout_advice(lock.server().round_trips());
+  std::string advice = timeout_advice(lock);
   if (const auto own_lease = find_blocking_own_lease(*lock))
     advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));
   throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}{}", lock->key.text(),
