@@ -3,6 +3,7 @@
 #pragma once
 
 #include <chrono>
+#include <set>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -104,6 +105,10 @@ struct SharedFailure {
   /// Throws the same error for `key`.
   [[noreturn]] void throw_error(const std::string& key) const;
 };
+
+/// Returns the failure of a majority lock, which has the type and the server of `cause`.
+[[nodiscard]] SharedFailure lost_quorum(const std::set<std::string>& failed_servers,
+                                        const Error& cause);
 
 /// Returns the message of `error` with `key` in place of the key that it names. Use it when one
 /// failed request served several keys.

@@ -1,6 +1,7 @@
 #include "failure.hpp"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "text.hpp"
 
@@ -54,6 +55,13 @@ void SharedFailure::throw_error(const std::string& key) const {
       break;
   }
   throw Unavailable(text, key, server);
+}
+
+SharedFailure lost_quorum(const std::set<std::string>& failed_servers, const Error& cause) {
+  SharedFailure failure = SharedFailure::of(cause);
+  failure.what = fmt::format("a majority lock has no quorum, because {} failed: {}",
+                             fmt::join(failed_servers, " and "), failure.what);
+  return failure;
 }
 
 std::string message_for(const std::string& key, const std::exception& error) {

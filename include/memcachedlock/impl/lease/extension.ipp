@@ -5,6 +5,26 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Adds the failed servers of a majority lock to `cause` if that is an outage.
+std::exception_ptr quorum_error(std::span<const RenewalCall> replicas,
+                                const std::exception_ptr& cause) noexcept try {
+  std::set<std::string> failed_servers;
+  for (const RenewalCall& call : replicas) {
+    if (call.error) failed_servers.insert(call.replica->routed_lock().server().name());
+  }
+  try {
+    std::rethrow_exception(cause);
+  } catch (const Unavailable& error) {
+    lost_quorum(failed_servers, error).throw_error(error.key());
+  }
+} catch (const std::exception&) {
+  return std::current_exception();
+}
+
+}  // namespace
+
 Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason)
     : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
       reason_(reason),
@@ -58,7 +78,9 @@ bool Extension::finish() {
           lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
-      if (!first_error) first_error = failed_call->error;
+      if (!first_error)
+        first_error = lease.spec().is_majority() ? quorum_error(replicas, failed_call->error)
+                                                 : failed_call->error;
     } else if (is_requested_by_application) {
       lease.restart_max_hold();
       lease.notify(lease.routed_lock(), {.kind = EventKind::extended});

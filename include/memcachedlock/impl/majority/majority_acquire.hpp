@@ -5,6 +5,8 @@
 #include <bitset>
 #include <cstddef>
 #include <optional>
+#include <set>
+#include <string>
 
 #include "../acquire/key_acquire.hpp"
 #include "../acquire/single_acquire.hpp"
@@ -45,6 +47,8 @@ class MajorityAcquire final : public KeyAcquire {
     bool is_reacquiring_released_ranks = false;
     bool has_waited_for_holder = false;
     Ranks unavailable_ranks = {};
+    /// The servers that the errors name. A replica can also fail because of another server.
+    std::set<std::string> failed_servers = {};
     /// The earliest time at which a server that was recently restarted, or is down, is worth
     /// another attempt.
     Clock::time_point earliest_server_retry_at = Clock::time_point::max();

@@ -101,17 +101,20 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
   } catch (const Error& error) {
     if (!is_outage(error) || !replica_acquire_) throw;
     end_replica_acquire();
+    round_->failed_servers.insert(error.server());
     if (round_->unavailable_ranks.set(rank_).count() <= max_replicas - spec().quorum_size())
       return begin_next_replica();
     // A server may have recovered while this round waited in a queue. Give up if the same servers
     // fail again, or the waiters would keep queuing behind each other at the remaining server.
     const bool may_have_recovered = round_->has_waited_for_holder &&
                                     round_->unavailable_ranks != unavailable_ranks_of_last_round_;
-    if (wait().has_deadline_passed() || !(may_have_recovered || spec().retries(error))) throw;
+    const SharedFailure failure = lost_quorum(round_->failed_servers, error);
+    if (wait().has_deadline_passed() || !(may_have_recovered || spec().retries(error)))
+      failure.throw_error(error.key());
     if (spec().retries(error)) {
       round_->earliest_server_retry_at = Clock::now() + pause_between_rounds;
       wait().has_waited_for_server = true;
-      warn_of_outage(error);
+      warn_of_outage(Error(failure.message_for(error.key())));
     }
     // Start a new round, because servers that failed earlier may have recovered by now.
     return end_round();
