@@ -18,6 +18,7 @@
 #include "support/earlier_table.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_once.hpp"
+#include "support/message_of.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 #include "support/sqlite_file.hpp"
@@ -235,6 +236,19 @@ TEST_F(Sqlite, ALateWriterIsRefused) {
   EXPECT_EQ(database.value(), 2);
   write_with({}, 4);  // a write without a lock
   EXPECT_EQ(database.value(), 4);
+}
+
+TEST_F(Sqlite, ARejectedWriterIsToldItsScope) {
+  mcl::Lock lock(*client, "counter", {.scope = "accounts"});
+  lock.lock();
+  const mcl::Lease late = lock.lease();
+  (void)lock.release();
+  lock.lock();
+  const Database database(file());
+  mcl::fence(database.get(), lock.lease());
+  EXPECT_TRUE(message_of<mcl::LeaseLost>([&] {
+                mcl::fence(database.get(), late);
+              }).ends_with("(scope \"accounts\")"));
 }
 
 TEST_F(Sqlite, SeveralKeysAreFencedTogether) {

@@ -38,9 +38,9 @@ std::string find_holder_advice(const RoutedLock& lock) {
     return fmt::format(
         "find the holder with `{} list`, because the lock's name is shortened or escaped here",
         tool);
-  return fmt::format("find the holder with `{}{} inspect {}{}`", tool,
-                     tool_option("--scope", scope), lock->key.text().starts_with('-') ? "-- " : "",
-                     shell_quoted(lock->key.text()));
+  return fmt::format(
+      "find the holder with `{}{} inspect {}{}`", tool, tool_option("--scope", scope),
+      lock->key.text().starts_with('-') ? "--key=" : "", shell_quoted(lock->key.text()));
 }
 
 /// A call can time out behind another thread's request to a hung server, although nobody holds the

@@ -39,7 +39,8 @@ void register_thread_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Records this wait as the likely cause in case the thread loses one of its other leases, so that
 /// the error message can explain the loss. Applies to each lease that is not renewed automatically,
-/// once `waited` has reached half of that lease's duration.
+/// once `waited` has reached half of that lease's duration or the lease has expired during the
+/// wait.
 void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.

@@ -1,0 +1,304 @@
+// The messages that report common mistakes, and the correct programs that must stay silent.
+#include <algorithm>
+#include <mutex>
+#include <utility>
+
+#include "scenario.hpp"
+#include "support/contains.hpp"
+#include "support/lock_once.hpp"
+#include "support/lock_types.hpp"
+#include "support/message_of.hpp"
+#include "three_servers.hpp"
+
+namespace mistakes_test {
+namespace {
+
+/// Returns what was written to standard error since the last call.
+std::string take_log() { return std::exchange(sim::standard_error(), {}); }
+void do_nothing() {}
+auto work_for(sim::Time time) {
+  return [time] { sim::sleep(time); };
+}
+
+class Mistakes : public ThreeServers {
+ protected:
+  Mistakes() { (void)take_log(); }
+
+  /// Runs `use(lock)` after a slow round, in this thread or an exited one, has skipped unlock().
+  template <class AnyLock>
+  void after_missed_unlock(const std::function<void(AnyLock&)>& use) const {
+    for (const bool has_thread_exited : {false, true}) {
+      AnyLock lock(plain, "key");
+      const auto slow_round = [&] {
+        lock.lock();
+        sim::sleep(2min);
+      };
+      has_thread_exited ? std::jthread(slow_round).join() : slow_round();
+      (void)take_log();
+      use(lock);
+    }
+  }
+
+  const mcl::MemcachedClient plain = new_client();
+};
+
+TEST_F(Mistakes, ACheckOfLostKeepsTheWarningAtUnlock) {
+  for (const bool majority : {false, true}) {
+    mcl::Lock lock(plain, majority ? "replicated" : "plain", {.majority = majority});
+    lock.lock();
+    EXPECT_FALSE(lock.lost().stop_requested());
+    sim::sleep(1min);
+    EXPECT_TRUE(lock.lost().stop_requested());
+    EXPECT_EQ(take_log(), "");
+    lock.unlock();
+    EXPECT_TRUE(contains(take_log(), "was lost"));
+  }
+}
+
+TEST_F(Mistakes, AWorkerReportsALossOnce) {
+  for (const bool notices_loss : {true, false}) {
+    {
+      std::jthread waiter;  // Only a contended unlock() finds out that the lock was broken.
+      const mcl::LockedWorker worker(plain, "key", [](const std::stop_token& stop) {
+        while (!stop.stop_requested()) sim::sleep(10ms);
+      });
+      sim::sleep(1s);
+      waiter = std::jthread(mcl::with_lock(plain, "key", do_nothing));
+      sim::sleep(1s);
+      if (const auto found = mcl::inspect(client, "key")) (void)mcl::break_lock(client, *found);
+      if (notices_loss) sim::sleep(20s);
+    }
+    const std::string log = take_log();
+    EXPECT_TRUE(contains(log, "was lost"));
+    EXPECT_EQ(std::ranges::count(log, '\n'), 1) << log;
+  }
+}
+
+TEST_F(Mistakes, AMissedUnlockIsNamedWithTheLoss) {
+  const auto check = [](const std::string& message) {
+    EXPECT_TRUE(contains(message, "lost"));
+    EXPECT_TRUE(contains(message, "call unlock() after every lock()"));
+    EXPECT_FALSE(contains(message, "RLock"));
+  };
+  after_missed_unlock<mcl::Lock>(
+      [&](auto& lock) { check(message_of<std::system_error>([&] { lock.lock(); })); });
+  after_missed_unlock<mcl::RLock>(
+      [&](auto& lock) { check(message_of<mcl::LeaseLost>([&] { lock.lock(); })); });
+  after_missed_unlock<mcl::ZLock<Conflict>>([&](auto& lock) {
+    lock.lock();
+    check(take_log());
+  });
+}
+
+TEST_F(Mistakes, ASecondLockOfAHeldObjectAdvisesAnRLock) {
+  mcl::Lock lock(plain, "key");
+  lock.lock();
+  EXPECT_TRUE(contains(message_of<std::system_error>([&] { lock.lock(); }), "use an RLock"));
+}
+
+TEST_F(Mistakes, AMissedUnlockOfAnotherObjectIsReportedAsALoss) {
+  mcl::ZLock<Conflict> lock(plain, "key");
+  lock.lock();
+  sim::sleep(31s);
+  mcl::with_zlock<Conflict>(plain, "key", do_nothing)();
+  EXPECT_TRUE(contains(take_log(), "was lost"));
+}
+
+TEST_F(Mistakes, AMissedUnlockAfterAnOutageIsNamedOnceTheServerRecovers) {
+  mcl::ZLock<Conflict> lock(plain, key_at(servers[0]));
+  servers[0].stop();
+  lock.lock();
+  lock.lock();
+  EXPECT_FALSE(contains(take_log(), "unlock()"));
+  servers[0].start();
+  sim::sleep(10s);
+  lock.lock();
+  EXPECT_TRUE(contains(take_log(), "call unlock() after every lock()"));
+}
+
+TEST_F(Mistakes, AHolderThatBlocksItsOwnProcessIsNamedAfterALease) {
+  for (const auto lease : {1s, 10s}) {
+    for (const bool majority : {false, true}) {
+      const mcl::LockOptions options{.timeout = lease, .renew = true, .majority = majority};
+      const std::string key = majority ? "replicated" : "plain";
+      mcl::Lock lock(plain, key, options);
+      lock.lock();
+      const std::jthread task(mcl::with_lock(plain, key, do_nothing, options));
+      const std::jthread other_task(mcl::with_rlock(plain, key, do_nothing, options));
+      sim::sleep(std::max(lease, 3s) - 100ms);
+      EXPECT_EQ(take_log(), "");
+      sim::sleep(1s);
+      EXPECT_TRUE(contains(take_log(), "in this process"));
+      sim::sleep(70s);
+      EXPECT_EQ(take_log(), "");
+      lock.unlock();
+    }
+  }
+}
+
+TEST_F(Mistakes, AStandbyOrShortWaitsForAHolderInThisProcessAreSilent) {
+  const std::jthread holder(mcl::with_lock(plain, "key", work_for(50s), {.renew = true}));
+  sim::sleep(1s);
+  const mcl::LockedWorker standby(plain, "key", [](const std::stop_token&) {});
+  while (!mcl::Lock(plain, "key").try_lock_for(2s)) sim::sleep(1ms);
+  EXPECT_EQ(take_log(), "");
+}
+
+TEST_F(Mistakes, AQueueThatMovesPastALongHolderIsSilent) {
+  const mcl::LockOptions options{.timeout = 3s, .renew = true, .slots = 2};
+  const std::jthread long_holder(mcl::with_lock(plain, "key", work_for(20s), options));
+  sim::sleep(1s);
+  std::vector<std::jthread> queue(10);
+  for (std::jthread& thread : queue)
+    thread = std::jthread(mcl::with_lock(plain, "key", work_for(1s), options));
+  queue.clear();
+  EXPECT_EQ(take_log(), "");
+}
+
+TEST_F(Mistakes, AMinimumLockTimeIsSilent) {
+  mcl::with_lock(plain, "key", do_nothing, {.at_least = 20s})();
+  mcl::with_lock(plain, "key", do_nothing, 3s)();
+  EXPECT_EQ(take_log(), "");
+}
+
+TEST_F(Mistakes, AnExpiredHolderInThisProcessIsNotAlsoCalledSlow) {
+  mcl::Lock lock(plain, "key", {.timeout = 60s});
+  lock.lock();
+  std::jthread(mcl::with_lock(plain, "key", do_nothing, 60s)).join();
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, "has expired"));
+  EXPECT_FALSE(contains(log, "in this process"));
+}
+
+TEST_F(Mistakes, AWaitThroughAnOutageOrARestartGuardGetsNoSecondWarning) {
+  const std::string key = key_at(servers[0]);
+  const mcl::LockOptions options{.renew = true, .on_unavailable = mcl::OnUnavailable::retry};
+  for (const bool is_restarted : {false, true}) {
+    const std::jthread holder(mcl::with_lock(plain, key, work_for(2min), options));
+    sim::sleep(1s);
+    is_restarted ? servers[0].restart() : servers[0].pause(5s);
+    sim::sleep(2s);
+    mcl::with_lock(plain, key, do_nothing, options)();
+    const std::string log = take_log();
+    EXPECT_TRUE(contains(log, is_restarted ? "restart guard" : "waiting for memcached"));
+    EXPECT_FALSE(contains(log, "in this process"));
+  }
+}
+
+TEST_F(Mistakes, ANestedWaitGetsOneWarningThatNamesBothScopes) {
+  const mcl::LockOptions inner{.timeout = 2s, .renew = true, .scope = "inner"};
+  const std::jthread holder(mcl::with_lock(plain, "key", work_for(10s), inner));
+  sim::sleep(1s);
+  mcl::with_lock(plain, "key", mcl::with_lock(plain, "key", do_nothing, inner),
+                 {.scope = "outer"})();
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, R"(holds "key" (scope "outer") and)"));
+  EXPECT_TRUE(contains(log, "(scope \"inner\")"));
+  EXPECT_EQ(std::ranges::count(log, '\n'), 1) << log;
+}
+
+TEST_F(Mistakes, ADeadlockLateInTheLeaseDoesNotAdviseRenewal) {
+  std::string errors;
+  const auto lock_both = [&](const char* first, const char* second) {
+    errors += message_of<mcl::LeaseLost>(mcl::with_lock(plain, first, [&] {
+      sim::sleep(25s);
+      mcl::with_lock(plain, second, do_nothing)();
+    }));
+  };
+  std::jthread other(lock_both, "a", "b");
+  lock_both("b", "a");
+  other.join();
+  EXPECT_TRUE(contains(errors, "in the same order"));
+  EXPECT_FALSE(contains(errors + take_log(), " renew"));
+}
+
+TEST_F(Mistakes, AShortNestedWaitIsNotBlamedForSlowWork) {
+  for (const auto work_before_wait : {0s, 31s}) {
+    const auto call = mcl::with_lock(plain, "outer", [&] {
+      sim::sleep(work_before_wait);
+      const auto holder = hold_elsewhere("inner", 1s);
+      mcl::with_lock(plain, "inner", do_nothing)();
+      sim::sleep(31s - work_before_wait);
+    });
+    EXPECT_TRUE(contains(message_of<mcl::LeaseLost>(call), "or set renew"));
+  }
+}
+
+TEST_F(Mistakes, ARenewedZLockIsNotToldToShortenItsTimeout) {
+  const auto write = mcl::with_zlock<Conflict>(plain, "key", work_for(5s), {.renew = true});
+  const std::jthread other(write);
+  write();
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, "max_hold"));
+  EXPECT_FALSE(contains(log, "shorter timeout"));
+}
+
+TEST_F(Mistakes, ErrorsAndWarningsNameTheScope) {
+  const mcl::LockOptions options{.scope = "a\nb", .max_wait = 1s};
+  const auto names_scope = [](const std::string& text) {
+    return contains(text, R"x((scope "a\x0ab"))x");
+  };
+  const auto call = mcl::with_lock(plain, "key", work_for(31s), options);
+  EXPECT_TRUE(names_scope(message_of<mcl::LeaseLost>(call)));
+
+  mcl::RLock lock(plain, "key", options);
+  lock.lock();
+  EXPECT_TRUE(names_scope(message_of<mcl::TimedOut>(call)));
+  EXPECT_TRUE(names_scope(take_log()));
+  EXPECT_TRUE(
+      names_scope(message_of<mcl::TimedOut>(call.with_deadline(std::chrono::steady_clock::now()))));
+  const auto make_lock = [&](const std::string& key) { return mcl::Lock(plain, key, options); };
+  EXPECT_TRUE(names_scope(message_of<mcl::TimedOut>(mcl::with_lockable(
+      make_lock, [] { return "key"; }, do_nothing, 1s))));
+  sim::sleep(31s);
+  EXPECT_TRUE(names_scope(message_of<mcl::LeaseLost>([&] { lock.lock(); })));
+
+  const auto write = mcl::with_zlock<Conflict>(plain, "hot", work_for(1s),
+                                               {.scope = options.scope, .max_pending = 1});
+  std::jthread writer(write);
+  sim::sleep(100ms);
+  EXPECT_TRUE(names_scope(message_of<mcl::Overloaded>(write)));
+  writer.join();
+
+  for (sim::Server& server : servers) server.restart();
+  sim::sleep(3s);
+  EXPECT_TRUE(names_scope(message_of<mcl::RestartGuardTimeout>(call)));
+}
+
+TEST_F(Mistakes, TheRecoveryOfAServerNamesNoScope) {
+  const auto write = mcl::with_zlock<Conflict>(plain, "key", do_nothing, {.scope = "accounts"});
+  for (sim::Server& server : servers) server.stop();
+  write();
+  EXPECT_TRUE(contains(take_log(), "accounts"));
+  for (sim::Server& server : servers) server.start();
+  sim::sleep(10s);
+  write();
+  EXPECT_TRUE(contains(take_log(), "calls that ran unlocked: 1\n"));
+}
+
+TEST_F(Mistakes, ALostQuorumNamesTheFailedServersAndTheCause) {
+  const auto check = [&](const std::string& message) {
+    EXPECT_TRUE(contains(message, "no quorum"));
+    EXPECT_TRUE(contains(message, servers[0].address()));
+    EXPECT_TRUE(contains(message, servers[1].address()));
+    EXPECT_FALSE(contains(message, servers[2].address()));
+    EXPECT_TRUE(contains(message, " is unavailable: "));
+  };
+  mcl::MajorityLock held(plain, "held", {.renew = true});
+  held.lock();
+  mcl::Lock ordinary(plain, key_at(servers[0]));
+  ordinary.lock();
+  sim::sleep(11s);
+  servers[0].stop();
+  servers[1].stop();
+  check(message_of<mcl::Unavailable>([&] { (void)held.extend(); }));
+  check(message_of<mcl::Unavailable>([&] { lock_once(mcl::MajorityLock(plain, "key")); }));
+  EXPECT_FALSE(contains(message_of<mcl::Unavailable>([&] { (void)ordinary.extend(); }), "quorum"));
+
+  mcl::MajorityLock retrying(plain, "key", {.on_unavailable = mcl::OnUnavailable::retry});
+  check(message_of<mcl::Unavailable>([&] { (void)retrying.try_lock_for(1s); }));
+  check(take_log());
+}
+
+}  // namespace
+}  // namespace mistakes_test
