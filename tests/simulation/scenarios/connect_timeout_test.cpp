@@ -37,6 +37,13 @@ TEST_P(ConnectTimeout, IsRetriedOnAnOpenConnection) {
   EXPECT_EQ(failures, 0);
 }
 
+TEST_P(ConnectTimeout, IsRetriedOnAConnectionThatHasBeenIdleSinceTheBurst) {
+  server.host().lag = 20ms;
+  std::vector<std::jthread> threads;
+  for (const char* const key : {"a", "b"})
+    threads.emplace_back([this, key] { EXPECT_TRUE(can_lock(key)); });
+}
+
 TEST_P(ConnectTimeout, IsRetriedJustAfterTheRetryOfAnotherThread) {
   server.host().lag = 100ms;
   // The first call occupies the open connection, so the next two connect. The last one shows that
