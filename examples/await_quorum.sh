@@ -7,6 +7,7 @@ set -eu
 dns_seconds=${1:-30}
 case $dns_seconds in *[!0-9]* | 0?*) echo "usage: $0 [DNS_SECONDS [OPTION...]]" >&2 && exit 2 ;; esac
 [ $# = 0 ] || shift
+command -v jq >/dev/null || { echo "$0: jq is not installed; install it and run this script again" >&2 && exit 2; }
 if ! memcachedlock "$@" doctor --json | jq -ne 'input | length >= 3' >/dev/null; then
   echo "$0: cannot find the three servers that majority locks need" >&2 && exit 2
 fi
@@ -21,12 +22,15 @@ is_ready() {
   status=0
   output=$(memcachedlock "$@" run await-quorum --majority --lease 5s --wait 5s -- sleep 1 2>&1) || status=$?
   case $status in 64 | 76) say "cannot continue: $output" && exit 2 ;; esac
-  are_servers_ready 0 "$@" || return 1
+  check_servers 0 "$@" || return 1
   [ $status = 0 ] || { say "waiting for a quorum: ${output:-the lock is busy}" && return 1; }
 }
 
-# are_servers_ready MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
-are_servers_ready() {
+# A check opens many connections, so a single lost packet can fail it and must not restart the wait.
+are_servers_ready() { check_servers "$@" || check_servers "$@"; }
+
+# check_servers MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
+check_servers() {
   min_uptime=$1
   shift
   # `doctor` can exit with status 0 during a restart guard, so its JSON decides.

@@ -22,9 +22,21 @@ await_log() { until tail -1 "$WORK/log" | grep -q "$1"; do kill -0 "$waiting" &&
 waiting=$!
 await_log 'for other clients'
 kill -STOP "$c"
-await_log 'c.sock is unavailable'
+until [ "$(grep -c 'c.sock is unavailable' "$WORK/log")" -ge 2 ]; do kill -0 $waiting && sleep 0.1 || exit 1; done
 kill -CONT "$c"
+await_log 'for other clients'
 kill $waiting
+
+# A check that fails once must not restart the wait. This wrapper fails every third one.
+mkdir "$WORK/bin"
+cat >"$WORK/bin/memcachedlock" <<END
+#!/bin/sh
+if [ "\$1" = doctor ] && echo >>"$WORK/checks" && [ \$((\$(wc -l <"$WORK/checks") % 3)) = 0 ]; then exit 69; fi
+exec "$2" --request-timeout 20s "\$@"
+END
+chmod +x "$WORK/bin/memcachedlock"
+PATH=$WORK/bin:$PATH timeout 60 "$1" 0
+grep -q 'jq is not installed' <<<"$(PATH=$WORK/bin "$1" 2>&1)"
 
 kill -KILL "$a"
 "$1" 0 2>"$WORK/log" &
