@@ -1,6 +1,7 @@
 // A billing service that keeps working while one of three lock servers is down or restarting.
 // MEMCACHEDLOCK_SERVERS and the TLS variables describe those servers, and variables such as PGHOST
 // name the database.
+#include <algorithm>
 #include <chrono>
 #include <condition_variable>
 #include <cstdio>
@@ -10,6 +11,7 @@
 #include <random>
 #include <string>
 #include <thread>
+#include <type_traits>
 #include <utility>
 
 #include "handler/connection_pool.hpp"
@@ -18,6 +20,12 @@
 
 using namespace std::chrono_literals;
 
+// Without these settings, a silent connection blocks its thread for many minutes after a failover.
+// Behind PgBouncer, omit target_session_attrs and set its query_timeout (guide/services.md).
+constexpr const char* database_settings =
+    "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1 "
+    "target_session_attrs=read-write";
+
 /// Share one instance among all threads of a process.
 class Billing {
  public:
@@ -25,8 +33,10 @@ class Billing {
   /// so the provider must treat the charge's id as an idempotency key.
   using Provider = std::function<void(const std::string& id, long cents)>;
   static constexpr unsigned provider_slots = 4;
+  /// Limits the sum of all charges of an account, including those that have been paid.
   static constexpr long credit_limit_cents = 100'000;
 
+  /// `database` is a connection string, which should include `database_settings`.
   Billing(const memcachedlock::MemcachedClient& client, const std::string& database,
           Provider provider, std::chrono::seconds lease = 60s)
       : client_(client), pool_(database, 16), provider_(std::move(provider)), lease_(lease) {}
@@ -41,9 +51,10 @@ class Billing {
   }
   [[nodiscard]] memcachedlock::WorkerStatus leader_status() const { return leader_.status(); }
 
-  /// Returns an HTTP status. After 429 or 503, retry with backoff and the same id.
+  /// Returns an HTTP status. After 429 or 503, retry with backoff and the same id, which is safe
+  /// even if the commit has succeeded.
   int charge(const std::string& id, int account, long cents) try {
-    if (cents <= 0) return 400;
+    if (!is_valid_id(id) || cents <= 0 || cents > credit_limit_cents) return 400;
     if (const int status = record(id, account, cents); status != 200) return status;
     return collect(id, cents, 500ms) ? 200 : 202;  // After 202, the leader collects the charge.
   } catch (const memcachedlock::Overloaded&) {
@@ -54,6 +65,33 @@ class Billing {
   }
 
  private:
+  /// Accepts only ids that PostgreSQL stores unchanged. For example, libpq ends a string at a NUL
+  /// byte, so a new charge could pass for a retry and escape the credit limit.
+  static bool is_valid_id(const std::string& id) {
+    const auto is_printable = [](char c) { return c >= ' ' && c <= '~'; };
+    return !id.empty() && id.size() <= 255 && std::ranges::all_of(id, is_printable);
+  }
+
+  /// Calls `body` in a transaction that has timeouts. The body must commit its writes.
+  template <class Body>
+  std::invoke_result_t<Body, pqxx::work&> in_transaction(const Body& body) {
+    ConnectionPool::Loan loan(pool_);
+    try {
+      pqxx::work work(loan.connection());
+      // fence() locks a row, which a suspended writer must not keep beyond its lease.
+      work.exec(
+          "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '1s';"
+          "SET LOCAL statement_timeout = '2s'");
+      return body(work);
+    } catch (const pqxx::failure& error) {
+      // After any error but those timeouts, the connections may lead to a dead or demoted primary.
+      const auto* const sql = dynamic_cast<const pqxx::sql_error*>(&error);
+      if (sql == nullptr || (sql->sqlstate() != "55P03" && sql->sqlstate() != "57014"))
+        loan.discard();
+      throw;
+    }
+  }
+
   [[nodiscard]] memcachedlock::LockOptions options(const char* scope) const {
     return {.timeout = lease_,
             .renew = true,
@@ -70,22 +108,19 @@ class Billing {
     memcachedlock::Lock lock(client_, std::to_string(account), account_options);
     const std::lock_guard guard(lock);
 
-    ConnectionPool::Loan loan(pool_);
-    pqxx::work work(loan.connection());
-    // fence() locks a row, which a suspended writer must not keep beyond its lease.
-    work.exec(
-        "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '1s'");
-    memcachedlock::fence(work, lock.lease());
-    const std::string row =
-        "(" + work.quote(id) + ", " + work.quote(account) + ", " + work.quote(cents) + ")";
-    work.exec("INSERT INTO charges VALUES " + row + " ON CONFLICT DO NOTHING");
-    if (work.exec("SELECT 1 FROM charges WHERE (id, account, cents) = " + row).empty())
-      return 409;  // The id belongs to a different charge.
-    const auto total =
-        work.exec("SELECT sum(cents) FROM charges WHERE account = " + work.quote(account));
-    if (total[0][0].as<long>(0) > credit_limit_cents) return 402;
-    work.commit();
-    return 200;
+    return in_transaction([&](pqxx::work& work) {
+      memcachedlock::fence(work, lock.lease());
+      const std::string row =
+          "(" + work.quote(id) + ", " + work.quote(account) + ", " + work.quote(cents) + ")";
+      work.exec("INSERT INTO charges VALUES " + row + " ON CONFLICT DO NOTHING");
+      if (work.exec("SELECT 1 FROM charges WHERE (id, account, cents) = " + row).empty())
+        return 409;  // The id belongs to a different charge.
+      const auto total =
+          work.exec("SELECT sum(cents) FROM charges WHERE account = " + work.quote(account));
+      if (total[0][0].as<long>(0) > credit_limit_cents) return 402;
+      work.commit();
+      return 200;
+    });
   }
 
   /// Calls the provider under one of several majority keys, which form a semaphore that survives a
@@ -98,9 +133,10 @@ class Billing {
       if (std::unique_lock guard(lock, std::try_to_lock); guard) {
         provider_(id, cents);
         guard.unlock();
-        ConnectionPool::Loan loan(pool_);
-        pqxx::nontransaction work(loan.connection());
-        work.exec("UPDATE charges SET paid = true WHERE id = " + work.quote(id));
+        in_transaction([&](pqxx::work& work) {
+          work.exec("UPDATE charges SET paid = true WHERE id = " + work.quote(id));
+          work.commit();
+        });
         return true;
       }
       std::this_thread::sleep_for(5ms + 1ms * (random() % 30));  // Jitter separates competitors.
@@ -112,11 +148,11 @@ class Billing {
   }
 
   pqxx::result overdue_charges() {
-    ConnectionPool::Loan loan(pool_);
-    return pqxx::nontransaction(loan.connection())
-        .exec(
-            "SELECT id, cents FROM charges WHERE NOT paid AND created < now() - interval '5 s' "
-            "ORDER BY random() LIMIT 100");
+    return in_transaction([](pqxx::work& work) {
+      return work.exec(
+          "SELECT id, cents FROM charges WHERE NOT paid AND created < now() - interval '5 s' "
+          "ORDER BY random() LIMIT 100");
+    });
   }
 
   /// Runs in one process at a time, and collects the charges that requests have left unpaid.
@@ -161,12 +197,13 @@ void create_tables(const std::string& database) {
 }
 
 int main() {
-  create_tables("");
+  create_tables(database_settings);
   auto options = memcachedlock::options_from_environment();
   options.connect_timeout = options.operation_timeout = 300ms;
   options.restart_window = 60s;  // the longest lease
   Billing billing(
-      memcachedlock::MemcachedClient(memcachedlock::servers_from_environment(), options), "",
+      memcachedlock::MemcachedClient(memcachedlock::servers_from_environment(), options),
+      database_settings,
       [](const std::string& id, long cents) { std::printf("%s: %ld cents\n", id.c_str(), cents); });
   while (!billing.is_ready()) std::this_thread::sleep_for(1s);
   std::printf("status %d\n", billing.charge("order-1", 7, 2'500));

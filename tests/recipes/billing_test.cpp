@@ -2,17 +2,20 @@
 // The example's headers are included first, so that they stay outside the namespace below.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
 #include <cstdio>
 #include <functional>
+#include <limits>
 #include <mutex>
 #include <pqxx/pqxx>
 #include <random>
 #include <string>
 #include <thread>
+#include <type_traits>
 #include <utility>
 
 #include "handler/connection_pool.hpp"
@@ -51,7 +54,8 @@ class BillingExample : public testing::Test {
     };
     const std::string list =
         servers[0].address() + "," + servers[1].address() + "," + servers[2].address();
-    return {memcachedlock::MemcachedClient(list, options), database.address(), provider, lease};
+    return {memcachedlock::MemcachedClient(list, options),
+            database.address() + ' ' + billing::database_settings, provider, lease};
   }
 
   /// Offers each account four charges, of which three fit into its credit limit.
@@ -85,6 +89,37 @@ class BillingExample : public testing::Test {
   std::atomic<int> next_charge = 0;
   std::atomic<int> accepted = 0;
 };
+
+TEST_F(BillingExample, RejectsBadIdsAndAmounts) {
+  Billing instance = start_instance();
+  for (const std::string& id :
+       {std::string("a\0b", 3), std::string(), std::string("\xff"), std::string(256, 'x')})
+    EXPECT_EQ(instance.charge(id, 1, 1), 400);
+  EXPECT_EQ(instance.charge("order", 1, 0), 400);
+  EXPECT_EQ(instance.charge("order", 1, std::numeric_limits<long>::max()), 400);
+}
+
+TEST_F(BillingExample, OutlastsASlowStatementAndAReadOnlyConnection) {
+  Billing instance = start_instance();
+  pqxx::connection connection(database.address());
+  pqxx::nontransaction sql(connection);
+  const auto charges = [&](const char* id) {
+    return eventually([&] { return instance.charge(id, 1, 1) == 200; });
+  };
+  const auto on_insert = [&](const std::string& statement) {
+    sql.exec("CREATE OR REPLACE FUNCTION fault() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN " +
+             statement + "; RETURN NEW; END $$");
+  };
+  // Like a demoted primary, the connection stays open but rejects all later writes.
+  on_insert("SET default_transaction_read_only = on");
+  sql.exec("CREATE TRIGGER fault BEFORE INSERT ON charges FOR EACH ROW EXECUTE FUNCTION fault()");
+  EXPECT_TRUE(eventually([&] { return instance.charge("first", 1, 1) == 202; }));
+  on_insert("NULL");
+  EXPECT_TRUE(charges("first"));
+
+  on_insert("PERFORM pg_sleep(30)");
+  EXPECT_EQ(instance.charge("slow", 1, 1), 503);
+}
 
 TEST_F(BillingExample, KeepsItsLimitsAndItsLeaderThroughARestartAndAFreeze) {
   std::array instances{start_instance(), start_instance()};
