@@ -79,6 +79,7 @@ stage_torture() {
   tests/torture.sh 12 "$RANDOM" moves
   tests/torture.sh 10 "$RANDOM" majority
   tests/torture.sh 15 "$RANDOM" tls
+  tests/torture.sh 15 "$RANDOM" sasl
   tests/store_torture.sh 15
 }
 # The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# torture.sh SECONDS [SEED [datagrams|moves|majority|tls]]: workers, a nemesis and the check of what they saw.
+# torture.sh SECONDS [SEED [datagrams|moves|majority|tls|sasl]]: workers, a nemesis and the check of what they saw.
 # Builds what it needs. A failure can be tried again with the seed that is printed, though not its
 # timing; the histories of the workers are kept then.
 # PRESET=tsan or PRESET=asan runs the workers under that sanitizer.

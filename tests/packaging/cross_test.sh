@@ -46,6 +46,7 @@ cmake --build "$work/build" -- memcachedlock_cli "${tests[@]}" >"$work/log" ||
 
 # qemu 7.2 can't fork a process that has threads. The names of such tests say that they fork.
 excluded='*Process*:*Fork*'
+excluded+=':*LateLogin*'  # The SASL modules are not installed for the other architecture.
 runner=("$emulator" -L "$work/root")
 # Most x86-64 kernels run i386 programs themselves, which is many times faster.
 loader=$work/root/lib/$triplet/ld-linux.so.2

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "memcachedlock/client_options.hpp"
 #include "support/local_server.hpp"
 #include "support/need_program.hpp"
 #include "support/temporary_directory.hpp"
@@ -16,6 +17,12 @@ class SaslServer {
  public:
   static constexpr const char* user = "locker@local";
   static constexpr const char* password = "secret";
+
+  static void set_credentials(memcachedlock::ClientOptions& options) {
+    options.protocol = memcachedlock::Protocol::binary;
+    options.sasl_user = user;
+    options.sasl_password = password;
+  }
 
   explicit SaslServer(std::vector<std::string> arguments = {}, const char* mechanism = "plain",
                       const std::string& its_password = password) {
@@ -34,6 +41,7 @@ class SaslServer {
     unsetenv("SASL_CONF_PATH");
   }
   [[nodiscard]] std::string address() const { return server_->address(); }
+  [[nodiscard]] LocalServer& server() { return server_.value(); }
 
  private:
   const TemporaryDirectory directory_;

@@ -59,6 +59,11 @@ class TlsFront {
     if (what != Stall::nothing) has_stalled = false;
     changed_.notify_all();
   }
+  /// Stalls all handshakes, without releasing a connection that has stalled.
+  void stall_handshakes_too() {
+    const std::lock_guard lock(mutex_);
+    stall_ = Stall::handshakes;
+  }
   void resume() { stall(Stall::nothing); }
   void close_connections() {
     const std::lock_guard lock(mutex_);
@@ -87,6 +92,7 @@ class TlsFront {
   std::atomic<int> accepted = 0;
   std::atomic<bool> has_stalled = false;
   std::atomic<bool> has_meta_commands = true;
+  std::atomic<bool> sends_single_bytes = false;  ///< Whether responses arrive 1 byte per ms.
 
  private:
   static void turn_on(int socket, int level, int option) {
@@ -131,9 +137,11 @@ class TlsFront {
       std::array entries{pollfd{SSL_get_fd(client), POLLIN, 0}, pollfd{server, POLLIN, 0}};
       if (poll(entries.data(), entries.size(), -1) <= 0) continue;
       const bool is_request = entries[0].revents != 0;
-      const ssize_t size = is_request ? SSL_read(client, buffer.data(), buffer.size())
-                                      : recv(server, buffer.data(), buffer.size(), 0);
+      const ssize_t size =
+          is_request ? SSL_read(client, buffer.data(), buffer.size())
+                     : recv(server, buffer.data(), sends_single_bytes ? 1 : buffer.size(), 0);
       if (size <= 0) return;
+      if (sends_single_bytes) std::this_thread::sleep_for(std::chrono::milliseconds(1));
       const std::string_view bytes(buffer.data(), static_cast<std::size_t>(size));
       if (!has_meta_commands && bytes.starts_with("md ")) buffer[0] = '?';
 

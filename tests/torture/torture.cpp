@@ -1,7 +1,7 @@
 // Workers in several processes acquire and release locks, and record what they see. Meanwhile a
 // nemesis disturbs the workers, the servers and the network. Afterwards the history is checked.
 //
-//   torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls]
+//   torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls|sasl]
 //       Prints the faults and the results, and exits with 1 if a promise was broken.
 //       `datagrams`: only datagrams are disturbed, which leaves time for more locks. No key that a
 //       client waits for may be free for longer than a lease.
@@ -9,6 +9,7 @@
 //       it dies at any of its steps. Workers start with the old list, the new one, or the next.
 //       `majority`: all faults, and every key is that of a MajorityLock.
 //       `tls`: TLS, short network timeouts and frequent stalls. No response may be misread.
+//       `sasl`: the same with authentication.
 //   torture worker SERVERS SEED FILE MODE            started for each worker
 //   torture mover SERVERS TO                         started for each move
 #include <fcntl.h>
@@ -43,6 +44,7 @@
 #include "support/lock_once.hpp"
 #include "support/loopback.hpp"
 #include "support/patient_client.hpp"
+#include "support/sasl_server.hpp"
 #include "torture/bad_datagrams.hpp"
 
 namespace {
@@ -433,13 +435,13 @@ int run_worker(const char* addresses, unsigned seed, const char* file, const std
   options.connect_timeout = request_limit;
   options.restart_window = max_lease;
   options.observer = writer;
-  if (mode == "tls") {
+  if (mode == "tls" || mode == "sasl") {
     options.tls = mcl::tls_from_environment();
     options.operation_timeout = options.connect_timeout = tls_request_limit;
     expects_only_timeouts = true;
   }
-  // Only the text protocol continues established TLS sessions.
-  if (seed % (options.tls ? 4 : 2) == 1) options.protocol = mcl::Protocol::binary;
+  if (seed % 2 == 1) options.protocol = mcl::Protocol::binary;
+  if (mode == "sasl") SaslServer::set_credentials(options);
   spoil_datagrams(seed % 3 == 0 ? 1'000 : 300, seed);
   const mcl::MemcachedClient client(addresses, options);
   std::vector<std::thread> threads;
@@ -469,8 +471,10 @@ int run_mover(const char* from, const char* to) {
 
 /// The checks of a new server take many handshakes in a row, and on a loaded machine one of them
 /// would exceed the workers' network timeout.
-void initialize_servers(const std::string& list, const mcl::TlsOptions& tls) {
+void initialize_servers(const std::string& list, const mcl::TlsOptions& tls,
+                        const std::string& mode) {
   mcl::ClientOptions options{.tls = tls};
+  if (mode == "sasl") SaslServer::set_credentials(options);
   options.restart_window = max_lease;
   lock_once(mcl::Lock(patient_client(list, options), "first", {.timeout = max_lease}));
 }
@@ -485,7 +489,7 @@ class Nemesis {
         only_datagrams_(mode == "datagrams"),
         moves_(mode == "moves") {
     std::vector<std::string> arguments;
-    if (mode == "tls") {
+    if (mode == "tls" || mode == "sasl") {
       arguments = certificates_.emplace().arguments();
       const mcl::TlsOptions tls = certificates_->of_client();
       setenv("MEMCACHEDLOCK_TLS_CA", tls.ca_file.c_str(), 1);
@@ -493,7 +497,12 @@ class Nemesis {
       setenv("MEMCACHEDLOCK_TLS_KEY", tls.key_file.c_str(), 1);
     }
     for (int i = 0; i < servers; ++i) {
-      servers_.push_back(std::make_unique<LocalServer>(arguments));
+      if (mode == "sasl") {
+        const auto sasl = std::make_shared<SaslServer>(arguments);
+        servers_.emplace_back(sasl, &sasl->server());
+      } else {
+        servers_.push_back(std::make_shared<LocalServer>(arguments));
+      }
       proxies_.push_back(std::make_unique<FaultProxy>(servers_.back()->port()));
     }
     const auto list = [&](int count, const std::string& host) {
@@ -509,7 +518,7 @@ class Nemesis {
     } else {
       lists_ = {list(servers, "127.0.0.1")};
     }
-    if (certificates_) initialize_servers(lists_.front(), certificates_->of_client());
+    if (certificates_) initialize_servers(lists_.front(), certificates_->of_client(), mode);
     for (int i = 0; i < processes; ++i) start_worker();
   }
 
@@ -781,7 +790,7 @@ class Nemesis {
   const std::string mode_;
   const bool only_datagrams_;
   std::optional<Certificates> certificates_;
-  std::vector<std::unique_ptr<LocalServer>> servers_;
+  std::vector<std::shared_ptr<LocalServer>> servers_;
   std::vector<std::unique_ptr<FaultProxy>> proxies_;
   const bool moves_;
   std::vector<std::string> lists_;
@@ -803,8 +812,10 @@ int main(int argc, char** argv) try {
   }
   if (argc == 4 && words[1] == "mover") return run_mover(argv[2], argv[3]);
   const std::string mode = argc == 5 ? words[4] : "";
-  if (argc != 4 && mode != "datagrams" && mode != "moves" && mode != "majority" && mode != "tls") {
-    std::fprintf(stderr, "usage: torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls]\n");
+  if (argc != 4 && mode != "datagrams" && mode != "moves" && mode != "majority" && mode != "tls" &&
+      mode != "sasl") {
+    std::fprintf(stderr,
+                 "usage: torture SECONDS SEED DIRECTORY [datagrams|moves|majority|tls|sasl]\n");
     return 2;
   }
   const auto seed = static_cast<unsigned>(std::stoul(words[2]));

@@ -10,7 +10,9 @@
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
+#include "support/sasl_server.hpp"
 #include "support/tls_front.hpp"
+#include "testing/packet.hpp"
 
 namespace memcachedlock::detail::kept_sessions_test {
 namespace {
@@ -43,8 +45,8 @@ class KeptSession : public testing::Test {
     EXPECT_TRUE(
         server->execute({}, [&](Connection& first) { return read_probe(first) && is_served(); }));
   }
-  /// Sends `bytes` through a new relay, and returns whether the relay then gives up its session.
-  [[nodiscard]] bool can_be_kept_after(const std::string& bytes) {
+  /// Calls `use` with a new relay and a socket that stands in for libmemcached.
+  void with_relay(const std::function<void(TlsRelay&, RawSocket&)>& use) {
     KeptSessions sessions(address, options, tls_options_for(address, options).value());
     std::atomic<std::uint16_t> port = 0;
     TlsRelay relay(sessions.connect(0), options, [&] { return port.load(); });
@@ -54,9 +56,17 @@ class KeptSession : public testing::Test {
     EXPECT_TRUE(eventually([&] { return relay.was_reached(); }));
     relay.begin();
     EXPECT_TRUE(eventually([&] { return relay.has_accepted_connection(); }));
-    relay.forward_request([&] { libmemcached.send(bytes, Clock::now()); }, TlsRelay::Until::sent,
-                          ::patience);
-    return relay.release_session() != nullptr;
+    use(relay, libmemcached);
+  }
+  /// Sends `bytes` through a new relay, and returns whether the relay then gives up its session.
+  [[nodiscard]] bool can_be_kept_after(const std::string& bytes) {
+    bool is_kept = false;
+    with_relay([&](TlsRelay& relay, RawSocket& libmemcached) {
+      relay.forward_request([&] { libmemcached.send(bytes, Clock::now()); }, TlsRelay::Until::sent,
+                            ::patience);
+      is_kept = relay.release_session() != nullptr;
+    });
+    return is_kept;
   }
 
   const Certificates certificates;
@@ -101,15 +111,75 @@ TEST_F(KeptSession, OutlastsARequestThatIsAbortedAfterItsResponse) {
   EXPECT_EQ(front.accepted, 1);
 }
 
-TEST_F(KeptSession, OfTheBinaryProtocolIsOnlyAnUnfinishedHandshake) {
+TEST_F(KeptSession, OfTheBinaryProtocolIsContinuedToo) {
   options.protocol = Protocol::binary;
   front.stall(Stall::handshakes);
   expect_timeout();
   front.resume();
   time_out_established_session();
-  EXPECT_EQ(front.accepted, 1);
-  EXPECT_TRUE(eventually([&] { return front.open_connections() == 0; }));
+  front.resume();
   EXPECT_TRUE(is_served());
+  EXPECT_EQ(front.accepted, 1);
+}
+
+TEST_F(KeptSession, ThatIsSilentDoesNotDelayTheRestartWatch) {
+  options.operation_timeout = 200ms;
+  Lock lock(MemcachedClient(address.to_string(), options), "key", {.timeout = 5min});
+  until_answered([&] { lock.lock(); });
+  // The next regular probe would follow after 1 s, and a silent session would be awaited for 2 s.
+  EXPECT_TRUE(eventually([&] {
+    front.resume();
+    std::this_thread::sleep_for(1500ms);
+    front.stall(Stall::response);
+    EXPECT_TRUE(eventually([&] { return front.has_stalled.load(); }));
+    const int accepted = front.accepted;
+    std::this_thread::sleep_for(600ms);
+    return front.accepted > accepted;
+  }));
+}
+
+TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
+  time_out_established_session();
+  std::this_thread::sleep_for(2s);
+  front.stall_handshakes_too();
+  expect_timeout();
+  std::this_thread::sleep_for(2s);
+  expect_timeout();
+  // The established session stays until a handshake succeeds.
+  EXPECT_TRUE(eventually([&] { return front.accepted == 3 && front.open_connections() == 2; }));
+}
+
+TEST_F(KeptSession, FindsAMarkerThatArrivesInManyReads) {
+  front.sends_single_bytes = true;
+  for (const Protocol protocol : {Protocol::text, Protocol::binary}) {
+    options.protocol = protocol;
+    KeptSessions sessions(address, options, tls_options_for(address, options).value());
+    ASSERT_TRUE(sessions.keep(sessions.connect(0)));
+    const auto session = sessions.connect(0);
+    std::this_thread::sleep_for(50ms);
+    EXPECT_TRUE(session->socket.is_open_and_idle());
+  }
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST(SessionMarker, MatchesOnlyItsOwnCompleteResponse) {
+  for (unsigned seed = 0; seed < 100; ++seed) {
+    std::mt19937 random(seed);
+    const ClientOptions options{.protocol = Protocol::binary};
+    const SessionMarker marker(options, seed);
+    std::string command = marker.command();
+    model::Packet packet = model::Packet::take(command).value();
+    packet.magic = model::Packet::response;
+    packet.value.resize(random() % 256, '1');
+    std::string stream = std::string(random() % 30, '\x81') + packet.bytes();
+    EXPECT_TRUE(marker.is_at_end_of(stream));
+    EXPECT_FALSE(SessionMarker(options, seed + 1).is_at_end_of(stream));
+    stream.resize(stream.size() - 1 - random() % packet.bytes().size());
+    EXPECT_FALSE(marker.is_at_end_of(stream));
+
+    packet.opaque = ntohl(seed);  // libmemcached uses such small numbers.
+    EXPECT_FALSE(marker.is_at_end_of(packet.bytes()));
+  }
 }
 
 TEST_F(KeptSession, IsNotJoinedByAnotherHandshakeJustAfterATimeout) {
@@ -197,7 +267,7 @@ TEST_F(KeptSession, ThatStaysSilentIsNotAwaitedForLong) {
   time_out_established_session();
   std::this_thread::sleep_for(2s);
   EXPECT_TRUE(is_served());
-  EXPECT_EQ(front.open_connections(), 2);
+  EXPECT_TRUE(eventually([&] { return front.open_connections() == 1; }));
 }
 
 TEST_F(KeptSession, IsNotAwaitedInBestEffortModeAndCountsTowardThePool) {
@@ -240,9 +310,68 @@ TEST_F(KeptSession, NeedsCompleteCommands) {
   }
 }
 
-TEST_F(KeptSession, NeedsTheTextProtocolEvenIfABinaryRequestEndsLikeALine) {
+TEST_F(KeptSession, NeedsCompleteBinaryCommands) {
   options.protocol = Protocol::binary;
-  EXPECT_FALSE(can_be_kept_after("\x80\r\n"));
+  const std::string write =
+      model::Packet{.opcode = model::Opcode::append_quiet, .key = "k", .value = "\r\n"}.bytes();
+  const std::string request = write + model::Packet().bytes();
+  for (std::size_t size = 1; size <= request.size(); ++size) {
+    EXPECT_EQ(can_be_kept_after(request.substr(0, size)),
+              size == write.size() || size == request.size())
+        << size;
+  }
+}
+
+TEST_F(KeptSession, IsNotReleasedIfHalfACommandIsSentDuringTheRelease) {
+  with_relay([](TlsRelay& relay, RawSocket& libmemcached) {
+    std::jthread releaser;
+    const auto write = [&] {
+      releaser = std::jthread([&] { EXPECT_EQ(relay.release_session(), nullptr); });
+      std::this_thread::sleep_for(200ms);  // The release now waits for the relay's mutex.
+      libmemcached.send("append k 0 0 4\r\n", Clock::now());
+    };
+    relay.forward_request(write, TlsRelay::Until::sent, ::patience);
+  });
+}
+
+TEST_F(KeptSession, IsNotReleasedAfterASendHasTimedOut) {
+  with_relay([&](TlsRelay& relay, RawSocket& libmemcached) {
+    front.stall(Stall::request);
+    const auto write = [&] {
+      libmemcached.send("gets " + std::string(1'000, 'k') + "\r\n", Clock::now());
+    };
+    const auto fill_buffers = [&] {
+      for (int count = 0; count < 100'000; ++count)
+        relay.forward_request(write, TlsRelay::Until::sent, 1s);
+    };
+    EXPECT_THROW(fill_buffers(), Failure);
+    EXPECT_EQ(relay.release_session(), nullptr);
+  });
+}
+
+void expect_boundaries(Protocol protocol, const std::string& stream,
+                       const std::set<std::size_t>& boundaries, unsigned seed) {
+  std::mt19937 random(seed);
+  CommandBoundary boundary(protocol);
+  for (std::size_t position = 0; position < stream.size();) {
+    const std::string part = stream.substr(position, random() % (2 + seed));
+    boundary.add(part);
+    position += part.size();
+    ASSERT_EQ(boundary.is_reached(), boundaries.contains(position)) << "seed " << seed;
+  }
+}
+
+TEST(CommandBoundary, IsFoundHoweverABinaryStreamIsSplit) {
+  for (unsigned seed = 0; seed < 300; ++seed) {
+    std::mt19937 random(seed);
+    std::string stream;
+    std::set<std::size_t> boundaries{0};
+    for (int count = 0; count < 20; ++count) {
+      stream += model::Packet{.value = std::string(random() % (1 + 3 * seed), '\n')}.bytes();
+      boundaries.insert(stream.size());
+    }
+    expect_boundaries(Protocol::binary, stream, boundaries, seed);
+  }
 }
 
 TEST(CommandBoundary, IsFoundHoweverTheStreamIsSplit) {
@@ -263,19 +392,22 @@ TEST(CommandBoundary, IsFoundHoweverTheStreamIsSplit) {
       for (const std::string& part : commands.at(random() % commands.size())) stream += part;
       boundaries.insert(stream.size());
     }
-
-    CommandBoundary boundary;
-    for (std::size_t position = 0; position < stream.size();) {
-      const std::string part = stream.substr(position, random() % (2 + seed));
-      boundary.add(part);
-      position += part.size();
-      ASSERT_EQ(boundary.is_reached(), boundaries.contains(position)) << "seed " << seed;
-    }
+    expect_boundaries(Protocol::text, stream, boundaries, seed);
   }
 }
 
-class LateResponse : public KeptSession, public testing::WithParamInterface<Stall> {
+/// libmemcached reports a timeout within the body of a binary response as a parse error.
+bool is_timeout(const Failure& failure, const ClientOptions& options) {
+  return failure.kind == Failure::Kind::timeout ||
+         (options.protocol == Protocol::binary &&
+          std::string_view(failure.what()).starts_with("its response cannot be parsed"));
+}
+
+class LateResponse : public KeptSession,
+                     public testing::WithParamInterface<std::tuple<Stall, Protocol>> {
  protected:
+  LateResponse() { options.protocol = std::get<Protocol>(GetParam()); }
+
   /// Sends a request as Server does, but without a deadline that could abort it before it is sent.
   void attempt(const Request& request, std::chrono::milliseconds limit) {
     auto pooled = pool.borrow({}).value();
@@ -284,7 +416,7 @@ class LateResponse : public KeptSession, public testing::WithParamInterface<Stal
       request(*pooled);
       if (limit == ::patience) return pooled.keep();
     } catch (const Failure& failure) {
-      ASSERT_TRUE(failure.kind == Failure::Kind::timeout && limit != ::patience) << failure.what();
+      ASSERT_TRUE(is_timeout(failure, options) && limit != ::patience) << failure.what();
     }
     pooled.keep_session();
   }
@@ -293,7 +425,7 @@ class LateResponse : public KeptSession, public testing::WithParamInterface<Stal
   void stall_at_every_byte(const std::function<void()>& time_out) {
     for (std::size_t byte = 0, misses = 0; misses < 20 && !HasFailure(); ++stalls) {
       attempt([&](Connection& next) { EXPECT_TRUE(read_probe(next)) << byte; }, ::patience);
-      front.stall(GetParam(), byte);
+      front.stall(std::get<Stall>(GetParam()), byte);
       time_out();
       // On a loaded machine, the request can time out before it reaches that byte.
       if (!front.has_stalled) std::this_thread::sleep_for(5ms);
@@ -325,7 +457,7 @@ TEST_P(LateResponse, NeverAnswersAnotherRequest) {
     write.command = command;
     test(send_write);
   }
-  write.follows_read = true;
+  write.follows_read = options.protocol == Protocol::text;
   test(send_write);
   test([&](Connection& connection) { connection.send_without_reply(write); });
   test([&](Connection& connection) { connection.compare_and_swap("k", "new", 0, write.cas); });
@@ -346,7 +478,80 @@ TEST_P(LateResponse, NeverAnswersAnotherRequest) {
   EXPECT_LT(front.accepted, stalls / 4);
 }
 
-INSTANTIATE_TEST_SUITE_P(Direction, LateResponse, testing::Values(Stall::request, Stall::response));
+INSTANTIATE_TEST_SUITE_P(Direction, LateResponse,
+                         testing::Combine(testing::Values(Stall::request, Stall::response),
+                                          testing::Values(Protocol::text, Protocol::binary)));
+
+/// The parameters are the direction of the stall and the SASL mechanism.
+class LateLogin : public testing::TestWithParam<std::tuple<Stall, std::string>> {
+ protected:
+  LateLogin() {
+    SaslServer::set_credentials(options);
+    options.connect_timeout = options.operation_timeout = ::patience;
+  }
+  void SetUp() override {
+    if (!Connection::supports_sasl()) GTEST_SKIP() << "libmemcached was built without SASL";
+  }
+
+  /// Authenticates if necessary, runs `request`, and leaves the session to the next call.
+  void attempt(ConnectionPool& pool, const char* password, std::chrono::milliseconds limit,
+               const Request& request) const {
+    auto pooled = pool.borrow({}).value();
+    pooled->set_password(password);
+    try {
+      pooled.begin(limit);
+      request(*pooled);
+    } catch (const Failure& failure) {
+      ASSERT_TRUE(is_timeout(failure, options) && limit != ::patience) << failure.what();
+    }
+    pooled.keep_session();
+  }
+  static void write_probe(Connection& connection) {
+    EXPECT_TRUE(
+        connection.write_and_read({.key = "probe", .command = ItemCommand::add, .value = "fresh"})
+            .matches_sent_value);
+  }
+
+  const Certificates certificates;
+  SaslServer memcached{{}, std::get<std::string>(GetParam()).c_str()};
+  TlsFront front{certificates, memcached.server().port()};
+  const ServerAddress address{"127.0.0.1", static_cast<std::uint16_t>(front.port)};
+  ClientOptions options{.tls = certificates.of_client()};
+};
+
+TEST_P(LateLogin, SucceedsAfterAStallAtAnyByte) {
+  int logins = 0;
+  for (std::size_t byte = 0, misses = 0; misses < 20 && !HasFailure(); ++logins) {
+    ConnectionPool pool(address, options, 1, nullptr);
+    front.stall(std::get<Stall>(GetParam()), byte);
+    attempt(pool, SaslServer::password, 20ms * (1 + misses), [](Connection& /*connection*/) {});
+    front.resume();
+    misses = front.has_stalled ? 0 : misses + 1;
+    byte += front.has_stalled ? 1U : 0U;
+    attempt(pool, SaslServer::password, ::patience, write_probe);
+  }
+  EXPECT_GT(logins, 100);
+}
+
+TEST_P(LateLogin, KeepsItsSessionIfNoCredentialsWereSent) {
+  ConnectionPool pool(address, options, 1, nullptr);
+  front.stall(std::get<Stall>(GetParam()));
+  attempt(pool, SaslServer::password, 500ms, write_probe);
+  front.resume();
+  attempt(pool, SaslServer::password, ::patience, write_probe);
+  EXPECT_EQ(front.accepted, 1);
+}
+
+TEST_P(LateLogin, IsNotRepeatedOnceItHasSucceeded) {
+  ConnectionPool pool(address, options, 1, nullptr);
+  attempt(pool, SaslServer::password, ::patience, write_probe);
+  attempt(pool, "wrong", ::patience, [](Connection& /*connection*/) {});
+  attempt(pool, "wrong", ::patience, write_probe);
+}
+
+INSTANTIATE_TEST_SUITE_P(Mechanism, LateLogin,
+                         testing::Combine(testing::Values(Stall::request, Stall::response),
+                                          testing::Values("plain", "cram-md5")));
 
 }  // namespace
 }  // namespace memcachedlock::detail::kept_sessions_test
