@@ -32,7 +32,7 @@ std::string follow_advice(const LocalServer& server, mcl::ClientOptions options,
 
   const auto start = message.find(" --servers ");
   const std::string arguments = message.substr(start, message.rfind('`') - start);
-  const Ended ended = Program({"sh", "-c", patient_program + arguments}).wait();
+  const Ended ended = Program({"sh", "-c", MEMCACHEDLOCK_PROGRAM + arguments}).wait();
   EXPECT_TRUE(contains(ended.output, "the-holder")) << message << '\n' << ended.errors;
   return message;
 }
@@ -61,6 +61,7 @@ TEST(TimeoutAdvice, ConnectsLikeTheClient) {
   options.tls = certificates.of_client();
   options.best_effort = true;
   EXPECT_TRUE(contains(follow_advice(server, options, "key"), "--best-effort"));
+  EXPECT_TRUE(contains(follow_advice(server, options, "other"), "--request-timeout 60000ms"));
 }
 
 TEST(TimeoutAdvice, QuotesServersAndOmitsThePassword) {

@@ -77,7 +77,7 @@ TEST_F(Mistakes, AWorkerReportsALossOnce) {
 TEST_F(Mistakes, AMissedUnlockIsNamedWithTheLoss) {
   const auto check = [](const std::string& message) {
     EXPECT_TRUE(contains(message, "lost"));
-    EXPECT_TRUE(contains(message, "call unlock() after every lock()"));
+    EXPECT_TRUE(contains(message, "an unlock() is missing"));
     EXPECT_FALSE(contains(message, "RLock"));
   };
   after_missed_unlock<mcl::Lock>(
@@ -96,12 +96,31 @@ TEST_F(Mistakes, ASecondLockOfAHeldObjectAdvisesAnRLock) {
   EXPECT_TRUE(contains(message_of<std::system_error>([&] { lock.lock(); }), "use an RLock"));
 }
 
-TEST_F(Mistakes, AMissedUnlockOfAnotherObjectIsReportedAsALoss) {
+TEST_F(Mistakes, AMissedUnlockOfAnotherObjectIsNamedOnce) {
   mcl::ZLock<Conflict> lock(plain, "key");
   lock.lock();
   sim::sleep(31s);
   mcl::with_zlock<Conflict>(plain, "key", do_nothing)();
-  EXPECT_TRUE(contains(take_log(), "was lost"));
+  EXPECT_TRUE(contains(take_log(), "an unlock() is missing"));
+  sim::sleep(2min);
+  mcl::with_zlock<Conflict>(plain, "key", do_nothing)();
+  lock.unlock();
+  EXPECT_EQ(take_log(), "");
+}
+
+TEST_F(Mistakes, NestedGuardsInAnOutageAreNotBlamed) {
+  mcl::RLock lock(plain, key_at(servers[0]), {.on_unavailable = mcl::OnUnavailable::proceed});
+  servers[0].stop();
+  const std::lock_guard outer(lock);
+  const std::lock_guard inner(lock);
+  EXPECT_FALSE(contains(take_log(), "unlock()"));
+}
+
+TEST_F(Mistakes, ANestedCallIsNotToldToTryAgainLater) {
+  const auto inner = mcl::with_lock(plain, "key", do_nothing, {.max_pending = 1});
+  EXPECT_TRUE(
+      contains(message_of<mcl::Overloaded>(mcl::with_lock(plain, "key", inner, {.max_pending = 1})),
+               "wait for itself"));
 }
 
 TEST_F(Mistakes, AMissedUnlockAfterAnOutageIsNamedOnceTheServerRecovers) {
@@ -113,7 +132,7 @@ TEST_F(Mistakes, AMissedUnlockAfterAnOutageIsNamedOnceTheServerRecovers) {
   servers[0].start();
   sim::sleep(10s);
   lock.lock();
-  EXPECT_TRUE(contains(take_log(), "call unlock() after every lock()"));
+  EXPECT_TRUE(contains(take_log(), "an unlock() is missing"));
 }
 
 TEST_F(Mistakes, AHolderThatBlocksItsOwnProcessIsNamedAfterALease) {
@@ -140,7 +159,7 @@ TEST_F(Mistakes, AStandbyOrShortWaitsForAHolderInThisProcessAreSilent) {
   const std::jthread holder(mcl::with_lock(plain, "key", work_for(50s), {.renew = true}));
   sim::sleep(1s);
   const mcl::LockedWorker standby(plain, "key", [](const std::stop_token&) {});
-  while (!mcl::Lock(plain, "key").try_lock_for(2s)) sim::sleep(1ms);
+  while (!mcl::Lock(plain, "key").try_lock_for(5s)) sim::sleep(1ms);
   EXPECT_EQ(take_log(), "");
 }
 
@@ -156,7 +175,7 @@ TEST_F(Mistakes, AQueueThatMovesPastALongHolderIsSilent) {
 }
 
 TEST_F(Mistakes, AMinimumLockTimeIsSilent) {
-  mcl::with_lock(plain, "key", do_nothing, {.at_least = 20s})();
+  mcl::with_lock(plain, "key", do_nothing, {.timeout = 3s, .at_least = 20s})();
   mcl::with_lock(plain, "key", do_nothing, 3s)();
   EXPECT_EQ(take_log(), "");
 }
@@ -164,7 +183,7 @@ TEST_F(Mistakes, AMinimumLockTimeIsSilent) {
 TEST_F(Mistakes, AnExpiredHolderInThisProcessIsNotAlsoCalledSlow) {
   mcl::Lock lock(plain, "key", {.timeout = 60s});
   lock.lock();
-  std::jthread(mcl::with_lock(plain, "key", do_nothing, 60s)).join();
+  std::jthread(mcl::with_lock(plain, "key", do_nothing, 2s)).join();
   const std::string log = take_log();
   EXPECT_TRUE(contains(log, "has expired"));
   EXPECT_FALSE(contains(log, "in this process"));

@@ -116,7 +116,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     // A ZLock may proceed without the lock, because it only reduces contention in front of a
     // transactional store, which rejects conflicting writes itself.
     if (spec().type == LockType::zlock) {
-      lease->warn_if_lost();
+      lease->warn_of_unlocked_reentry();
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
     }

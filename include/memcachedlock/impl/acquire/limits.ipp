@@ -33,7 +33,10 @@ bool has_usable_quorum(const LockSpec& spec) {
 /// otherwise look up a different lock and call it free.
 std::string find_holder_advice(const RoutedLock& lock) {
   const std::string& scope = lock->options.scope;
-  const std::string tool = tool_command(lock.membership().list->text(), lock->cluster->options());
+  const ClientOptions& options = lock->cluster->options();
+  std::string tool = tool_command(lock.membership().list->text(), options);
+  if (options.operation_timeout > ClientOptions().operation_timeout)
+    tool += fmt::format(" --request-timeout {}ms", options.operation_timeout.count());
   if (lock->key.text() != lock->key.given() || excerpt(scope) != scope)
     return fmt::format(
         "find the holder with `{} list`, because the lock's name is shortened or escaped here",
@@ -113,10 +116,12 @@ void throw_timed_out(const RoutedLock& lock) {
 }
 
 void throw_overloaded(const RoutedLock& lock) {
+  const auto own_lease = find_blocking_own_lease(*lock);
   throw Overloaded(
       fmt::format("too many pending calls for \"{}\" in this process (max_pending is {}); try "
                   "again later{}",
-                  lock->key.text(), lock->options.max_pending, scope_suffix(lock->options.scope)),
+                  lock->key.text(), lock->options.max_pending, scope_suffix(lock->options.scope),
+                  own_lease ? self_wait_advice(*own_lease, *lock) : "try again later"),
       lock->key.text(), lock.server().name());
 }
 

@@ -65,7 +65,7 @@ SingleLease& as_single_lease(KeyLease& lease) {
 LeaseLost enclosing_lease_lost_error(const RoutedLock& lock) {
   LeaseLost error(
       fmt::format("the lease on \"{}\" was lost further out, in an enclosing lock; "
-                  "release all nesting levels before acquiring it again, and {}{}",
+                  "release all nesting levels before acquiring it again; {}{}",
                   lock->key.text(), missed_unlock_advice, scope_suffix(lock->options.scope)),
       lock->key.text(), lock.server().name());
   return error;

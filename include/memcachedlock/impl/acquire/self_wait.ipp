@@ -110,15 +110,17 @@ void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration wait
         lease->is_nearly_expired() && Clock::now() - waited < lease->loss_deadline();
     if (!has_expired_during_wait && waited < lease->renewal_policy().length() / 2) return;
     lease->known_loss_cause =
-        "the thread was waiting for another lock during the lease; always lock keys in the same "
-        "order, or lock them all in one call";
+        "the thread was waiting for another lock during the lease; if that was a deadlock, lock "
+        "keys in the same order or all in one call, and otherwise increase the lease duration "
+        "(timeout)";
   });
 }
 
 const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted_lock) noexcept {
   if (own_lease.spec().allows_reentry_as(wanted_lock)) {
     return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
-           "calls, unless they are separate fibers, coroutines or tasks, which would then hold the "
+           "calls, with the same owner, unless they are separate fibers, coroutines or tasks, "
+           "which would then hold the "
            "lock concurrently";
   }
   return "a nested call makes the thread wait for itself; lock exclusively from the start with "

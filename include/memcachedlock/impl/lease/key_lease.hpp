@@ -110,6 +110,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// a warning if the holder has never requested a stop token with lost(), because that holder
   /// would otherwise learn of the loss only at its release, which may never come.
   void announce_if_lost();
+  /// Warns once that a ZLock has reentered this lost lease, which replaces the warning at unlock().
+  void warn_of_unlocked_reentry() noexcept;
   /// Records that the application has learned of the loss through a result or an exception, so that
   /// warn_if_lost() stays silent. A token from lost() does not count, because nobody may check it.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
@@ -232,6 +234,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   std::atomic<Clock::time_point> at_least_end_;
   LossSignal loss_signal_;
   std::atomic<bool> is_loss_reported_{false};
+  std::atomic<bool> has_warned_of_reentry_{false};
   enum class WatchdogMode { off, after_expiry, at_loss_deadline };
   std::atomic<WatchdogMode> watchdog_mode_{WatchdogMode::off};
   Watchdog watchdog_{*this};

@@ -23,7 +23,8 @@ using std::chrono::milliseconds;
 namespace {
 
 constexpr const char* max_hold_advice =
-    "it was held for the maximum time that LockOptions::max_hold allows";
+    "it was held for the maximum time that LockOptions::max_hold allows; increase max_hold, or "
+    "shorten the work";
 // This text deliberately does not advise a longer `timeout`, because applications choose a short
 // one so that other writers can overtake a slow call.
 constexpr const char* fail_open_timeout_advice =
@@ -115,6 +116,15 @@ void KeyLease::warn_if_lost() noexcept {
              "concurrently; {}",
              spec().key.text(), (Clock::now() - renewal_policy_.since()) / milliseconds(1),
              loss_advice());
+}
+
+void KeyLease::warn_of_unlocked_reentry() noexcept {
+  if (has_warned_of_reentry_.exchange(true)) return;
+  note_reported_loss();
+  lock_.warn(WarningKind::lost_lease,
+             "the lease on \"{}\" was lost ({}), so its owner runs unlocked until it releases the "
+             "lock; {}",
+             spec().key.text(), loss_advice(), missed_unlock_advice);
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {

@@ -19,6 +19,10 @@ namespace {
 // would have an initialization guard, which a fork can leave locked.
 const std::vector<std::string> no_lost_keys;
 
+constexpr const char* nested_lock_advice =
+    "call unlock() first, even if the thread that locked it has exited, or use an RLock for nested "
+    "calls in the same mode";
+
 }  // namespace
 
 HoldTable::HoldList::iterator HoldTable::State::find(HoldList& candidates,
@@ -139,8 +143,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
         std::make_error_code(std::errc::resource_deadlock_would_occur),
         fmt::format("memcachedlock: \"{}\" is already held by this object{}; {}", spec.key.text(),
                     outer_hold->is_lost() ? ", although its lease was lost" : "",
-                    outer_hold->is_held() ? "use an RLock for reentrant locking, or unlock() first"
-                                          : missed_unlock_advice));
+                    outer_hold->is_held() ? nested_lock_advice : missed_unlock_advice));
   }
 
   auto staged_hold = state->find(state->reusable_holds, thread, HoldFilter::own);

@@ -38,20 +38,14 @@ namespace {
                           fmt::format("memcachedlock: \"{}\" is not held", spec.key.text()));
 }
 
-/// A reentrant hold has no lock if the enclosing hold has none, so a single missed unlock() leaves
-/// all later calls unprotected. An outage has its own warning for as long as it lasts.
-void warn_if_reentered_unlocked(const LockKeys& keys, const LockHold& hold) noexcept {
-  for (std::size_t index = 0; index < hold.keys.size(); ++index) {
-    const KeyHold& key = hold.keys[index];
-    if (key.is_locked()) continue;
-    const RoutedLock lock(keys.specs[index]);
-    if (lock.is_breaker_open()) continue;
-    lock.warn(key.lease ? WarningKind::lost_lease : WarningKind::unlocked_run,
-              "running without \"{}\", because an earlier lock() on this object {} and has not "
-              "been unlocked; {}",
-              lock->key.text(), key.lease ? "lost its lease" : "got no lease",
-              missed_unlock_advice);
-  }
+/// A reentrant hold has no lock if the enclosing hold has none, so an unlock() that was missed
+/// during an outage leaves all later calls unprotected. The outage itself has its own warning.
+void warn_if_reentered_unlocked(const SharedSpec& spec, const KeyHold& key) noexcept {
+  if (key.lease || RoutedLock(spec).is_breaker_open()) return;
+  RoutedLock(spec).warn(
+      WarningKind::unlocked_run,
+      "running without \"{}\", because an earlier lock() on this object got no lease; {}",
+      spec->key.text(), missed_unlock_advice);
 }
 
 }  // namespace
@@ -144,7 +138,8 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
-    if (new_hold.is_reentry()) warn_if_reentered_unlocked(*keys, new_hold.hold());
+    if (is_fail_open && new_hold.is_reentry())
+      warn_if_reentered_unlocked(keys->specs[0], new_hold.hold().keys[0]);
 
     if (turns) {
       // After a cancellation, acquiring the keys again throws Cancelled.

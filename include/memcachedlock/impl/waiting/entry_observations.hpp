@@ -36,11 +36,13 @@ namespace memcachedlock::detail {
 /// observe_entries(). Returns true only once per holder, so that the caller warns only once.
 [[nodiscard]] bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time);
 
-/// Returns HOST:PID:THREAD of a holder in this process if nobody has been granted the lock for
-/// `time`, unless this hold has already been reported. Reservations and expired leases do not
-/// count.
+constexpr std::chrono::seconds min_slow_hold{3};
+
+/// Returns HOST:PID:THREAD of a holder in this process if the caller has `waited` for that holder's
+/// lease duration (at least `min_slow_hold`), and nobody was granted the lock in that time. Each
+/// hold is reported once. Reservations and expired leases do not count.
 [[nodiscard]] std::optional<std::string> take_slow_local_holder(const RoutedLock& lock,
-                                                                Clock::duration time);
+                                                                Clock::duration waited);
 
 /// Returns when the current period of contention began, which is estimated as the time since which
 /// this process has polled the lock without a long gap.

@@ -25,7 +25,8 @@ struct RecordObservation {
   std::string holder;
   /// When the first holder was first seen. Reset once its long hold has been reported.
   std::optional<Clock::time_point> holder_since;
-  std::string local_holder;           ///< The label of a holder in this process, if there is one.
+  std::string local_holder;  ///< The label of a holder in this process, if there is one.
+  std::chrono::milliseconds local_holder_lease{0};
   Clock::time_point last_grant_at{};  ///< When the newest holder was first seen.
   Clock::time_point contended_since{};
   Clock::time_point observed_at{};
@@ -110,8 +111,9 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
 
     if (old_entry == observation.entries.end()) observation.last_grant_at = now;
     const bool is_in_use = !entry.reserved && now - since[index] < entry.lease;
-    if (is_in_use && belongs_to_this_process(entry.acquisition_id))
-      observation.local_holder = entry.label();
+    if (!is_in_use || !belongs_to_this_process(entry.acquisition_id)) continue;
+    observation.local_holder = entry.label();
+    observation.local_holder_lease = entry.lease;
   }
   observation.entries.resize(tracked_entry_count);
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
@@ -137,12 +139,14 @@ bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time) {
   return true;
 }
 
-std::optional<std::string> take_slow_local_holder(const RoutedLock& lock, Clock::duration time) {
+std::optional<std::string> take_slow_local_holder(const RoutedLock& lock, Clock::duration waited) {
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
   RecordObservation& observation = observations.of(lock, Clock::now());
-  const bool is_queue_moving = observation.observed_at - observation.last_grant_at < time;
-  if (is_queue_moving || observation.local_holder.empty() || !observation.holder_since) return {};
+  const auto blocked_for = std::min(waited, observation.observed_at - observation.last_grant_at);
+  if (blocked_for < std::max<Clock::duration>(min_slow_hold, observation.local_holder_lease))
+    return {};
+  if (observation.local_holder.empty() || !observation.holder_since) return {};
   observation.holder_since.reset();
   return observation.local_holder;
 }

@@ -11,14 +11,14 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::chrono::seconds min_slow_hold{3};
-
 thread_local bool is_in_standby_scope = false;
 
 const char* advice_on_slow_holder(const LockOptions& options) {
-  if (options.renew) return "; with renew, only max_hold limits how long a call keeps its key";
+  if (options.renew)
+    return " (for example, by one of those writers); with renew, only max_hold limits its hold";
   if (options.timeout > min_slow_hold)
-    return ", or give its ZLock a shorter timeout, after which other writers overtake it";
+    return ", or give its ZLock a shorter timeout (with renew, a max_hold), after which other "
+           "writers overtake it";
   return "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its timeout";
 }
 
@@ -29,12 +29,14 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
     const auto exists = [](const ThreadObject& lease) { return !lease.object.expired(); };
     const bool is_nested = leases != nullptr && std::ranges::any_of(*leases, exists);
     return spec.options.renew || is_nested ? "its lock a shorter timeout"
-                                           : "its lock a shorter timeout, with renew for long work";
+                                           : "its lock a shorter timeout, with renew for long work "
+                                             "that waits for no other lock or thread";
   }
   if (holder.lease > spec.options.timeout)
     return "a shorter timeout to the lock with that lease, which may be an RLock inside its ZLock";
-  return spec.has_growing_lease() ? "its ZLock a shorter timeout, and any RLock inside it too"
-                                  : "its ZLock a first_lease or a shorter timeout";
+  return spec.has_growing_lease()
+             ? "its ZLock a shorter timeout, and any RLock inside it too"
+             : "its ZLock a shorter timeout, or a first_lease for a crash soon after locking";
 }
 
 /// Returns a suffix for a queue warning if a slow server is causing the queue, and otherwise an
@@ -61,9 +63,8 @@ void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
 
 void warn_of_local_holder(const RoutedLock& lock, const RoutedLock& blocking_lock,
                           Clock::duration waited) {
-  const auto warn_after = std::max<Clock::duration>(min_slow_hold, lock->options.timeout);
-  if (waited < warn_after || lock->is_replica || is_in_standby_scope) return;
-  const auto holder = take_slow_local_holder(blocking_lock, warn_after);
+  if (waited < min_slow_hold || lock->is_replica || is_in_standby_scope) return;
+  const auto holder = take_slow_local_holder(blocking_lock, waited);
   if (!holder) return;
   lock.warn(
       WarningKind::slow_holder,
