@@ -58,12 +58,12 @@ TEST_F(Mistakes, ACheckOfLostKeepsTheWarningAtUnlock) {
 TEST_F(Mistakes, AWorkerReportsALossOnce) {
   for (const bool notices_loss : {true, false}) {
     {
-      std::jthread waiter;  // Only a contended unlock() finds out that the lock was broken.
+      std::optional<sim::Process> waiter;  // Only a contended unlock() notices a broken lock.
       const mcl::LockedWorker worker(plain, "key", [](const std::stop_token& stop) {
         while (!stop.stop_requested()) sim::sleep(10ms);
       });
       sim::sleep(1s);
-      waiter = std::jthread(mcl::with_lock(plain, "key", do_nothing));
+      waiter.emplace([&] { lock_once(mcl::Lock(new_client(), "key")); });
       sim::sleep(1s);
       if (const auto found = mcl::inspect(client, "key")) (void)mcl::break_lock(client, *found);
       if (notices_loss) sim::sleep(20s);

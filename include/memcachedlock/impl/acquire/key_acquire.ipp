@@ -295,13 +295,12 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   if (may_warn_of_nested_wait_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
   has_warned_ = true;
-  routed_lock().warn(WarningKind::nested_wait,
-                     "this thread holds \"{}\"{} and has waited {} s for \"{}\", which is held by "
-                     "{}; if this is a "
-                     "deadlock, always lock keys in the same order, or lock them all in one call",
-                     own_lease->spec().key.text(), scope_suffix(own_lease->spec().options.scope),
-                     warn_after.count(), spec().key.text(),
-                     holder.empty() ? "another owner" : holder);
+  routed_lock().warn(
+      WarningKind::nested_wait,
+      "this thread holds \"{}\"{} and has waited {} s for \"{}\", which is held by "
+      "{}; if this is a deadlock, always lock keys in the same order, or lock them all in one call",
+      own_lease->spec().key.text(), scope_suffix(own_lease->spec().options.scope),
+      warn_after.count(), spec().key.text(), holder.empty() ? "another owner" : holder);
 }
 
 void KeyAcquire::warn_of_restart_guard() {

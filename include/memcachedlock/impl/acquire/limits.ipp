@@ -118,8 +118,7 @@ void throw_timed_out(const RoutedLock& lock) {
 void throw_overloaded(const RoutedLock& lock) {
   const auto own_lease = find_blocking_own_lease(*lock);
   throw Overloaded(
-      fmt::format("too many pending calls for \"{}\" in this process (max_pending is {}); try "
-                  "again later{}",
+      fmt::format("too many pending calls for \"{}\" in this process (max_pending is {}){}; {}",
                   lock->key.text(), lock->options.max_pending, scope_suffix(lock->options.scope),
                   own_lease ? self_wait_advice(*own_lease, *lock) : "try again later"),
       lock->key.text(), lock.server().name());
