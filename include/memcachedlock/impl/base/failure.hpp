@@ -3,6 +3,7 @@
 #pragma once
 
 #include <chrono>
+#include <exception>
 #include <set>
 #include <stdexcept>
 #include <string>
@@ -65,6 +66,14 @@ class RequestTimeout : public Unavailable {
   bool was_session_kept = false;    ///< See Failure.
 };
 
+/// Thrown if a request fails before it gets a connection. The cause is specific to the sending
+/// thread (its timeout or its circuit breaker check), so other threads whose requests were in the
+/// same batch may retry.
+class NotSent final : public RequestTimeout {
+ public:
+  explicit NotSent(const Unavailable& cause) : RequestTimeout(cause) { is_connect_timeout = true; }
+};
+
 /// Thrown when a proxy cannot reach the node that stores one of the request's keys. The proxy and
 /// its other nodes are still usable.
 class NodeUnavailable final : public Unavailable {
@@ -105,6 +114,10 @@ struct SharedFailure {
   /// Throws the same error for `key`.
   [[noreturn]] void throw_error(const std::string& key) const;
 };
+
+/// Copies the exception that is being handled for another thread. An Error is copied deeply,
+/// because its copy constructor would share the message. Other exceptions are returned as they are.
+[[nodiscard]] std::exception_ptr copy_current_error() noexcept;
 
 /// Returns the failure of a majority lock, which has the type and the server of `cause`.
 [[nodiscard]] SharedFailure lost_quorum(const std::set<std::string>& failed_servers,

@@ -57,6 +57,19 @@ void SharedFailure::throw_error(const std::string& key) const {
   throw Unavailable(text, key, server);
 }
 
+std::exception_ptr copy_current_error() noexcept try {
+  try {
+    throw;
+  } catch (const Error& error) {
+    const Unavailable copy(error.what(), error.key(), error.server());
+    if (is_instance_of<NotSent>(error)) throw NotSent(copy);
+    if (is_instance_of<NodeUnavailable>(error)) throw NodeUnavailable(copy);
+    SharedFailure::of(error).throw_error(error.key());
+  }
+} catch (const std::exception&) {
+  return std::current_exception();
+}
+
 SharedFailure lost_quorum(const std::set<std::string>& failed_servers, const Error& cause) {
   SharedFailure failure = SharedFailure::of(cause);
   failure.what = fmt::format("a majority lock has no quorum, because {} failed: {}",

@@ -16,6 +16,7 @@
 #include <list>
 #include <span>
 
+#include "../base/failure.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
 #include "../platform/semaphore.hpp"
@@ -114,15 +115,16 @@ class Combiner {
       batch[count++] = queue_.front();
     }
     for (std::size_t index = 0; index < count; ++index) jobs[index] = &batch[index]->job;
+    const auto others = std::span(batch).subspan(1, count - 1);
     try {
       send(std::span<Job* const>(jobs.data(), count));
     } catch (const std::exception&) {
       self.error = std::current_exception();
+      for (Waiter* const other : others) other->error = copy_current_error();
     }
     if (Waiter* const next = finish_and_pick_next_sender()) next->wakeup.post();
-    for (Waiter* const other : std::span(batch).subspan(1, count - 1)) {
+    for (Waiter* const other : others) {
       other->was_sent_by_other_thread = true;
-      other->error = self.error;
       other->wakeup.post();
     }
   }

@@ -1,0 +1,77 @@
+// The threads of a failed batch share no exception.
+#include "connection/combiner.hpp"
+
+#include <gtest/gtest.h>
+
+#include <thread>
+#include <typeinfo>
+
+#include "support/local_server.hpp"
+
+namespace memcachedlock::detail::combiner_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+struct Job {
+  [[nodiscard]] static std::size_t size() { return 1; }
+};
+
+/// Fails one batch of two jobs with `error`, and returns what their threads have caught.
+template <class AnyError>
+std::array<std::exception_ptr, 2> errors_of_batch(const AnyError& error) {
+  Combiner<Job, 2> combiner(1);
+  const auto run = [&](const auto& send) {
+    Job job;
+    combiner.run(job, OptimizeFor::latency, {Clock::now(), 1min}, send);
+  };
+  std::array<std::exception_ptr, 2> errors;
+  const auto fail_if_batched = [&](std::exception_ptr& caught) {
+    try {
+      run([&](std::span<Job* const> jobs) {
+        if (jobs.size() == 2) throw error;
+      });
+    } catch (const std::exception&) {
+      caught = std::current_exception();
+    }
+  };
+  EXPECT_TRUE(eventually([&] {
+    std::vector<std::jthread> threads;
+    run([&](std::span<Job* const> /*jobs*/) {
+      for (auto& caught : errors) threads.emplace_back(fail_if_batched, std::ref(caught));
+      std::this_thread::sleep_for(50ms);
+    });
+    threads.clear();
+    return errors[0] && errors[1];
+  }));
+  return errors;
+}
+
+template <class AnyError>
+void expect_separate_copies(const AnyError& original) {
+  std::set<const char*> messages;
+  for (const std::exception_ptr& caught : errors_of_batch(original)) {
+    try {
+      std::rethrow_exception(caught);
+    } catch (const Error& error) {
+      EXPECT_EQ(typeid(error), typeid(original));
+      EXPECT_STREQ(error.what(), original.what());
+      EXPECT_EQ(error.key() + error.server(), original.key() + original.server());
+      messages.insert(error.what());
+    }
+  }
+  EXPECT_EQ(messages.size(), 2U);
+}
+
+TEST(Combiner, GivesEachWaiterItsOwnException) {
+  const Unavailable outage("down (key \"k\")", "k", "server");
+  expect_separate_copies(outage);
+  expect_separate_copies(NotSent(outage));
+  expect_separate_copies(NodeUnavailable(outage));
+  expect_separate_copies(ServerError("wrong", "k", "server"));
+  for (const std::exception_ptr& caught : errors_of_batch(std::bad_alloc()))
+    EXPECT_THROW(std::rethrow_exception(caught), std::bad_alloc);
+}
+
+}  // namespace
+}  // namespace memcachedlock::detail::combiner_test
