@@ -13,20 +13,16 @@ source tests/support/need.sh
 
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
-sleeping_stages="debian13 compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
+sleeping_stages="debian13 workloads interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
 computing_stages="newest models lint"
-ci_stages="quick more compatibility manual cost sanitizers"
+ci_stages="quick more workloads interposed compatibility manual cost sanitizers"
 
-manual_tests="^(Guide|Example|Recipes|Handler$|ManPage$|AlertRules$|Prose$|Errors$|Docs$|Layers$)"
-
-# Left out of `quick` and `more`, because they need a heavy package or much time. Other stages run them.
-heavy="FaultAtEveryByte|AreARedis|Locales|PrometheusScrapes|ContentionCounts|AddressTranslation|Exit.EndsWellAtAny"
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
 # threads but the library's.
 of_one_thread="^Record|KeyDumps|Eviction|Hostile|Binary|Unix"
-# Left out under all sanitizers: these run a compiler or localedef, or measure the heap of glibc.
-of_no_sanitizer="Misuse|Locales|NothingIsLeftOfAMovedOne"
+# Left out under all sanitizers: these run localedef, or measure the heap of glibc.
+of_no_sanitizer="Locales|NothingIsLeftOfAMovedOne"
 
 # build PRESET TARGETS [OPTION...]
 build() (
@@ -39,38 +35,30 @@ build() (
 
 partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
 
-# Most tests on real servers sleep through the pause of a new one, so many run at a time.
-run_labelled() { ctest --preset release -L "$1" -E "$heavy" -j 24; }
+# run_label STAGE JOBS [OPTION...]: builds and runs the tests that stages.cmake has given this label.
+run_label() {
+  build release "$1_tests" "${@:3}"
+  ctest --preset release -L "^$1\$" -j "$2"
+}
 
+# Most tests on real servers sleep through the pause of a new one, so many run at a time.
 stage_quick() {
-  build release quick_tests $partly
+  run_label quick 24 $partly
   # CMake leaves these out if it does not find their packages.
   [ -z "${CI:-}" ] || cmake --build --preset release --target {asio_zlock,sqlite,postgres,prometheus}_test
-  run_labelled quick
 }
-stage_more() {
-  build release more_tests $partly
-  run_labelled more
-}
-stage_compatibility() {
-  build release "tests/compatibility/all memcachedlock_cli"
-  ctest --preset release -R '^Compatibility'
-}
-stage_manual() {
-  build release "examples/all memcachedlock_cli billing_test cache_and_jobs_test service_test version_column_test handler_test"
-  ctest --preset release -R "$manual_tests" -j 6
-}
+stage_more() { run_label more 24 $partly; }
+stage_workloads() { run_label workloads "$(nproc)"; }
+stage_interposed() { run_label interposed 4; }
+stage_compatibility() { run_label compatibility 12; }
+stage_manual() { run_label manual 6; }
+stage_release() { run_label release 4; }  # Many of these tests compile.
 stage_cost() {
   build release cost_calls
   tests/cost/run.sh build/release/tests/cost_calls
 }
-stage_release() {
-  build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
-  ctest --preset release -R FaultAtEveryByte
-  ctest --preset release -LE 'quick|more' -E "NOT_BUILT|^Compatibility|$manual_tests" -j 4  # many of these compile
-}
 stage_benchmarks() {
-  build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
+  build release tests/benchmarks/all
   tests/benchmarks/run.sh --brief
 }
 stage_torture() {
@@ -89,8 +77,8 @@ stage_prebuild_sanitizers() {
 }
 stage_sanitizers() {
   stage_prebuild_sanitizers
-  ctest --preset tsan -L quick -E "^Postgres|$of_one_thread|$of_no_sanitizer"
-  ctest --preset asan -L quick -E "^Postgres|^Simulation|$of_no_sanitizer"
+  ctest --preset tsan -L '^lock_test$' -E "$of_one_thread|$of_no_sanitizer"
+  ctest --preset asan -L '^lock_test$' -E "$of_no_sanitizer"
 }
 # --all compiles for the next two stages while earlier ones sleep.
 stage_prebuild() {

@@ -39,5 +39,4 @@ if grep /usr/include/boost "$work/headers"; then echo "headers of two versions a
 "$work/old_boost"
 
 echo "== the tests"
-# Apart from Postgres, only the tests of programs that were built have these labels.
-ctest --test-dir "$build" -L 'quick|more' -E '^Postgres$' -j 16 --output-on-failure --no-tests=error
+ctest --test-dir "$build" -L '^(lock|faults)_test$' -j 16 --output-on-failure --no-tests=error
