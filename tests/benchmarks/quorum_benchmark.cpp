@@ -10,6 +10,7 @@
 #include <optional>
 
 #include "cluster.hpp"
+#include "lock_servers.hpp"
 #include "redlock.hpp"
 #include "requests.hpp"
 
@@ -17,9 +18,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr std::size_t server_hosts = 3;
-constexpr int hot_keys = 9;
-constexpr int all_keys = 100'000;
+constexpr std::size_t server_hosts = LockServers::count;
 const mcl::LockOptions lock_options{.timeout = brief ? 2s : 10s,
                                     .renew = true,
                                     .max_wait = 200ms,
@@ -42,42 +41,26 @@ constexpr std::array faults{Fault{"none"},
 enum class Method { default_timeouts, short_timeouts, redlock };
 constexpr std::array methods{Method::default_timeouts, Method::short_timeouts, Method::redlock};
 
-mcl::MemcachedClient make_client(std::chrono::milliseconds timeout) {
-  std::string list;
-  for (std::size_t host = 0; host < server_hosts; ++host)
-    list += DelayedNetwork::address_of(host) + ",";
-  return mcl::MemcachedClient(list, {.connect_timeout = timeout,
-                                     .operation_timeout = timeout,
-                                     .restart_window = lock_options.timeout});
-}
-
 /// A memcached and a Redis on each server host.
 class Servers {
  public:
-  explicit Servers(const DelayedNetwork& network) {
+  explicit Servers(const DelayedNetwork& network)
+      : memcached_(network, 0, {.restart_window = lock_options.timeout}) {
     for (std::size_t host = server_hosts; host-- > 0;) {
       network.enter(host);
-      memcached_.emplace_front(
-          std::vector<std::string>{"memcached", "-M", "-F", "-t1", "-unobody"});
       redis_.emplace_front(
           std::vector<std::string>{"redis-server", "--protected-mode", "no", "--save", ""});
-      await_listener(memcached_port, "memcached");
       await_listener(redis_port, "redis-server");
     }
-    const auto await_restart_guard = [] {
-      return mcl::Lock(make_client(10s), "first", lock_options).try_lock_for(1min);
-    };
-    if (!ended_well(in_child(await_restart_guard)))
-      throw std::runtime_error("cannot acquire the first lock");
-    std::this_thread::sleep_for(3s);  // New clients time the guard on the servers' coarse clocks.
   }
 
+  [[nodiscard]] const LockServers& memcached() const { return memcached_; }
   void signal_first(Method method, int signal) const {
-    (method == Method::redlock ? redis_ : memcached_).front().signal(signal);
+    (method == Method::redlock ? redis_ : memcached_.programs()).front().signal(signal);
   }
 
  private:
-  std::list<Program> memcached_;
+  const LockServers memcached_;
   std::list<Program> redis_;
 };
 
@@ -104,26 +87,22 @@ Outcome measure(DelayedNetwork& network, const Servers& servers, const Fault& fa
   const auto start = Clock::now();
   const auto warm_up = brief ? 200ms : 1s;
   const auto measured = time * 3 / 2;
-  const std::array streams{Stream{start, warm_up + measured, 60, 0, hot_keys - 1},
-                           Stream{start, warm_up + measured, 40, 0, all_keys - 1}};
+  const std::array streams{Stream{start, warm_up + measured, 60, 0, ExclusiveWork::hot_keys - 1},
+                           Stream{start, warm_up + measured, 40, 0, ExclusiveWork::all_keys - 1}};
   std::random_device seed;
   const std::array schedules{Schedule(streams, seed()), Schedule(streams, seed()),
                              Schedule(streams, seed())};
   const std::string prefix = new_key();
-  const Shared<std::array<std::atomic<bool>, all_keys>> is_held;
-  const Shared<std::atomic<int>> overlaps;
+  const ExclusiveWork work;
 
   const auto serve = [&](const Schedule& schedule) {
     network.enter(server_hosts + static_cast<std::size_t>(&schedule - schedules.data()));
-    const auto client = make_client(method == Method::short_timeouts ? 300ms : 1s);
+    const auto client =
+        servers.memcached().make_client(method == Method::short_timeouts ? 300ms : 1s);
     schedule.serve([&](const Request& request) {
-      const auto work = [&, row = static_cast<std::size_t>(request.row)] {
-        if (is_held->at(row).exchange(true)) ++*overlaps;
-        std::this_thread::sleep_for(3ms);
-        is_held->at(row) = false;
-      };
-      return run_locked(method, client, prefix + std::to_string(request.row), work) ? http::ok
-                                                                                    : http::refused;
+      const std::string key = prefix + std::to_string(request.row);
+      return run_locked(method, client, key, [&] { work.run(request.row); }) ? http::ok
+                                                                             : http::refused;
     });
   };
   run_processes(schedules, serve, [&] {
@@ -134,7 +113,7 @@ Outcome measure(DelayedNetwork& network, const Servers& servers, const Fault& fa
     network.impair_first_host({});
     servers.signal_first(method, SIGCONT);
   });
-  if (*overlaps != 0) throw std::runtime_error("two holders overlapped");
+  work.throw_if_overlapped();
   return outcome_of(streams[1].part(start + warm_up, measured), schedules);
 }
 

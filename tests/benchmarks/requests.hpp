@@ -9,6 +9,7 @@
 #include <cmath>
 #include <cstdio>
 #include <functional>
+#include <memory>
 #include <random>
 #include <span>
 #include <stdexcept>
@@ -79,13 +80,13 @@ class Schedule {
       const long count = std::lround(stream.per_second * Seconds(stream.length).count());
       for (long made = 0; made < count; ++made) {
         const auto arrival = stream.begin + Clock::duration(ticks(random));
-        memory_->at(size_++) = {.arrival = arrival, .row = row(random)};
+        (*memory_)->at(size_++) = {.arrival = arrival, .row = row(random)};
       }
     }
     std::ranges::sort(requests(), {}, &Request::arrival);
   }
 
-  [[nodiscard]] std::span<Request> requests() const { return {memory_->data(), size_}; }
+  [[nodiscard]] std::span<Request> requests() const { return {(*memory_)->data(), size_}; }
 
   /// One pool of threads takes the requests in the order of arrival. `handle` returns the status.
   void serve(const std::function<int(Request&)>& handle) const {
@@ -103,7 +104,8 @@ class Schedule {
   }
 
  private:
-  Shared<std::array<Request, 4'000>> memory_;
+  using Memory = Shared<std::array<Request, 4'000>>;
+  std::unique_ptr<Memory> memory_ = std::make_unique<Memory>();
   std::size_t size_ = 0;
 };
 

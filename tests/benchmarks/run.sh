@@ -3,7 +3,7 @@
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
 # the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the chart beside that page.
 # run.sh --hot-key [ROUNDS [MILLISECONDS]]: builds and runs only hot_key_benchmark, which needs root.
-# run.sh --lock-kinds and run.sh --quorum do the same for lock_kinds_benchmark and quorum_benchmark.
+# --lock-kinds, --quorum and --recovery do the same for the benchmarks of those names.
 # run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
 # `tests/run.sh --all` has built in build/release. Installs, builds and keeps nothing, and judges no figure.
 set -euo pipefail
@@ -20,16 +20,16 @@ else
   # shellcheck disable=SC2086  # words
   need $build_packages memcached libgtest-dev redis-server libhiredis-dev postgresql \
     libpqxx-dev gnuplot-nox jq \
-    nutcracker iproute2
+    nutcracker iproute2 openssl
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-  if [[ ${1:-} == --hot-key || ${1:-} == --lock-kinds || ${1:-} == --quorum ]]; then
+  if [[ ${1:-} == --@(hot-key|lock-kinds|quorum|recovery) ]]; then
     name=$(tr - _ <<<"${1#--}")_benchmark
     cmake --build $build --target "$name"
     exec "$build/tests/benchmarks/$name" "${@:2}"
   fi
   cmake --build $build --target uncontended_benchmark \
-    quorum_benchmark threads_benchmark \
+    quorum_benchmark recovery_benchmark threads_benchmark \
     hot_key_benchmark lock_kinds_benchmark burst_benchmark
 fi
 programs=$build/tests/benchmarks
@@ -89,6 +89,7 @@ if $brief; then
     names[$!]=${1##*/}
   }
   start $programs/quorum_benchmark 1 100
+  start $programs/recovery_benchmark 1 100
   start $programs/threads_benchmark 1 20
   start $programs/hot_key_benchmark 1 20
   start $programs/lock_kinds_benchmark 1 20
@@ -114,6 +115,7 @@ fi
 $programs/uncontended_benchmark
 $programs/threads_benchmark
 $programs/quorum_benchmark || [ $? = $skipped ]
+$programs/recovery_benchmark || [ $? = $skipped ]
 $programs/hot_key_benchmark "$@" || [ $? = $skipped ]
 $programs/lock_kinds_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json
