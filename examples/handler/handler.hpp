@@ -1,6 +1,6 @@
 // A request handler that you can copy into your service. It updates PostgreSQL rows under
 // with_zlock, and keeps responding when a row is overloaded, a call is slow, a writer crashes or a
-// server fails. guide/services.md explains its settings.
+// server fails. guide/databases.md explains its settings.
 #pragma once
 
 #include <array>
@@ -24,7 +24,7 @@ class AccountHandler {
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a libpq connection string with the settings from guide/services.md.
+  /// `database` is a libpq connection string with the settings from guide/databases.md.
   /// `servers` is the memcached server list.
   AccountHandler(std::string database, const std::string& servers)
       : pool_(std::move(database), /*size=*/16) {  // at least 2 * max_pending per hot key

@@ -195,7 +195,7 @@ struct LockOptions {
   /// semaphore holders count too, so a writer that sets `max_pending` keeps being rejected while
   /// that many readers use the key. An owner that reenters its lock is never rejected and counts
   /// only once. However, if several threads with the same owner wait concurrently, each of them
-  /// counts. See `guide/services.md` for how to choose the value.
+  /// counts. See `guide/databases.md` for how to choose the value.
   int max_pending = 0;
 };
 
