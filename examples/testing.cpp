@@ -40,6 +40,19 @@ TEST_F(Invoices, ALostLockIsReportedUnderAGuard) {
   EXPECT_THROW(send_reminder(lock, lose_lock), memcachedlock::LeaseLost);
 }
 
+TEST_F(Invoices, ALostRLockIsNoticedThroughASecondOne) {
+  const auto lose_lock = [&] {
+    memcachedlock::RLock same_lock(client, "invoices");
+    const std::lock_guard guard(same_lock);
+    server.take_away("invoices");
+    EXPECT_FALSE(same_lock.extend());
+  };
+  memcachedlock::RLock lock(client, "invoices");
+  const std::lock_guard guard(lock);
+  lose_lock();
+  EXPECT_FALSE(lock.owns_lock());
+}
+
 TEST_F(Invoices, AreSentUnderTheLock) {
   send_invoices([&] { EXPECT_TRUE(inspect(client, "invoices")); });
 }
