@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <sched.h>
 #include <sys/mount.h>
 #include <sys/socket.h>
@@ -231,6 +232,26 @@ bool succeeds_in_five_tries(const std::function<bool()>& measure) {
   return false;
 }
 
+/// Moves the name at several points of the 1 s between two probes, and returns whether a client
+/// always connects to the new address before its next probe would be due.
+bool always_connects_soon_after_a_move(const Names& names) {
+  sockaddr_in address = loopback(port);
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1);
+  bool has_connected = true;
+  for (auto pause = 1500ms; pause < 2500ms && has_connected; pause += 200ms) {
+    std::this_thread::sleep_for(pause);
+    pollfd listener{socket(AF_INET, SOCK_STREAM, 0), POLLIN, 0};
+    if (bind(listener.fd, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0 ||
+        listen(listener.fd, 16) != 0)
+      throw std::runtime_error("cannot listen at the new address");
+    names.lead_to({"127.0.0.2"});
+    has_connected = poll(&listener, 1, 750) > 0;
+    names.lead_to({"127.0.0.1"});
+    close(listener.fd);
+  }
+  return has_connected;
+}
+
 TEST(Names, AHolderPacesItsProbesOnlyWithTheServerThatItWatches) {
   with_names([](const Names& names) -> std::string {
     const Certificates certificates;
@@ -260,9 +281,10 @@ TEST(Names, AHolderPacesItsProbesOnlyWithTheServerThatItWatches) {
     if (!succeeds_in_five_tries([&] { return requests_during_stall() <= 6; }))
       return "the stalled server is flooded";
 
-    names.lead_to({"10.0.0.1", "127.0.0.1"});  // The first address has no route.
-    if (!succeeds_in_five_tries([&] { return requests_during_stall() > 7; }))
+    server.pause();
+    if (!succeeds_in_five_tries([&] { return always_connects_soon_after_a_move(names); }))
       return "a new address is tried late";
+    server.resume();
     return until_answered([&] { return held.extend(); }) ? "" : "the lock is lost";
   });
 }
