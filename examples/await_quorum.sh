@@ -27,7 +27,7 @@ is_ready() {
 }
 
 # A check opens many connections, so a single lost packet can fail it and must not restart the wait.
-are_servers_ready() { check_servers "$@" || check_servers "$@"; }
+are_servers_ready() { check_servers "$@" || { say "repeating the check" && check_servers "$@"; }; }
 
 # check_servers MIN_UPTIME [OPTION...]: checks that every server can grant locks, and otherwise says why not.
 check_servers() {
@@ -48,7 +48,7 @@ check_servers() {
 while :; do
   until is_ready "$@"; do sleep 5; done
   say "waiting $settle_seconds s for other clients to reach all servers"
-  # A freeze of a few seconds can fall between two checks.
+  # A freeze of a few seconds is ignored unless it fails two checks in a row.
   settled_at=$(($(date +%s) + settle_seconds))
   while sleep 1 && [ "$(date +%s)" -le $settled_at ]; do are_servers_ready 0 "$@" || continue 2; done
   if are_servers_ready $settle_seconds "$@"; then break; fi

@@ -21,7 +21,8 @@
 using namespace std::chrono_literals;
 
 // Without these settings, a silent connection blocks its thread for many minutes after a failover.
-// Behind PgBouncer, omit target_session_attrs and set its query_timeout (guide/databases.md).
+// Behind PgBouncer, omit target_session_attrs and set the timeouts in pgbouncer.ini
+// (guide/databases.md).
 constexpr const char* database_settings =
     "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1 "
     "target_session_attrs=read-write";
@@ -51,8 +52,9 @@ class Billing {
   }
   [[nodiscard]] memcachedlock::WorkerStatus leader_status() const { return leader_.status(); }
 
-  /// Returns an HTTP status. After 429 or 503, retry with backoff and the same id, which is safe
-  /// even if the commit has succeeded.
+  /// Returns an HTTP status, which is 400 for an invalid id or an amount that no account could be
+  /// charged. After 429 or 503, retry with backoff and the same id, which is safe even if the
+  /// commit has succeeded.
   int charge(const std::string& id, int account, long cents) try {
     if (!is_valid_id(id) || cents <= 0 || cents > credit_limit_cents) return 400;
     if (const int status = record(id, account, cents); status != 200) return status;
@@ -84,7 +86,8 @@ class Billing {
           "SET LOCAL statement_timeout = '2s'");
       return body(work);
     } catch (const pqxx::failure& error) {
-      // After any error but those timeouts, the connections may lead to a dead or demoted primary.
+      // After any error but a lock timeout (55P03) or statement timeout (57014), the connections
+      // may lead to a dead or demoted primary.
       const auto* const sql = dynamic_cast<const pqxx::sql_error*>(&error);
       if (sql == nullptr || (sql->sqlstate() != "55P03" && sql->sqlstate() != "57014"))
         loan.discard();
@@ -187,6 +190,8 @@ class Billing {
 void create_tables(const std::string& database) {
   pqxx::connection connection(database);
   pqxx::work work(connection);
+  // CREATE INDEX blocks all charges while it waits for its table lock.
+  work.exec("SET LOCAL lock_timeout = '1s'");
   memcachedlock::create_fence_table(work);
   work.exec(
       "CREATE TABLE IF NOT EXISTS charges (id text PRIMARY KEY, account int NOT NULL,"

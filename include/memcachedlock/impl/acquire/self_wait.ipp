@@ -119,9 +119,8 @@ void record_wait_as_loss_cause(const LockSpec& wanted_lock, Clock::duration wait
 const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted_lock) noexcept {
   if (own_lease.spec().allows_reentry_as(wanted_lock)) {
     return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
-           "calls, with the same owner, unless they are separate fibers, coroutines or tasks, "
-           "which would then hold the "
-           "lock concurrently";
+           "calls, with the same owner, unless the calls are separate fibers, coroutines or tasks, "
+           "which would then hold the lock concurrently";
   }
   return "a nested call makes the thread wait for itself; lock exclusively from the start with "
          "with_rlock or an RLock, unless the calls are separate fibers, coroutines or tasks, which "

@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 inline constexpr const char* short_lease_advice =
     "increase the lease duration (timeout), or set renew";
 inline constexpr const char* missed_unlock_advice =
-    "unless this call is nested, an unlock() is missing, which every lock() needs even if "
+    "unless this call is nested, an unlock() is missing; call unlock() after every lock(), even if "
     "owns_lock() is false";
 
 /// The queries that code running under a lock can make about the lease of one key (KeyLease) or of

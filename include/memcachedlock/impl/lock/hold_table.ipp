@@ -21,7 +21,7 @@ const std::vector<std::string> no_lost_keys;
 
 constexpr const char* nested_lock_advice =
     "call unlock() first, even if the thread that locked it has exited, or use an RLock for nested "
-    "calls in the same mode";
+    "calls (which cannot upgrade a shared lock)";
 
 }  // namespace
 

@@ -43,8 +43,9 @@ struct RetryDecision {
   // If a working connection fails, the idle ones are probably broken too.
   const bool discards_idle = attempt.is_reused_connection && attempt.kind != Kind::bad_response;
 
-  // A hung server must cost only one timeout. A command that was sent is not repeated, because it
-  // may still be executed, or may have reached a hung node behind a proxy.
+  // A server that was silent throughout the wait must cost only one timeout. A command that was
+  // sent is not repeated, because it may still be executed, or may have reached a hung node behind
+  // a proxy.
   if (attempt.kind == Kind::timeout) {
     const bool is_connect_timeout =
         attempt.phase != Failure::Phase::request && attempt.had_time_to_connect;
