@@ -149,6 +149,30 @@ TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
   EXPECT_TRUE(eventually([&] { return front.accepted == 3 && front.open_connections() == 2; }));
 }
 
+TEST_F(KeptSession, ThatHasRespondedOutlastsAnotherHandshake) {
+  KeptSessions sessions(address, options, tls_options_for(address, options).value());
+  auto session = sessions.connect(1);
+  pollfd socket{session->socket.descriptor(), POLLIN, 0};
+  front.stall(Stall::handshakes);
+  std::jthread connector([&] { (void)sessions.connect(1); });
+  EXPECT_TRUE(eventually([&] { return front.accepted == 2; }));
+  EXPECT_TRUE(sessions.keep(std::move(session)));
+  EXPECT_EQ(poll(&socket, 1, 60'000), 1);
+  front.resume();
+  connector.join();
+  (void)sessions.connect(1);
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, IsClosedIfItsLastCommandCarriedCredentials) {
+  options.protocol = Protocol::binary;
+  std::string command = model::Packet().bytes();
+  for (const char sasl_opcode : {'\x21', '\x22'}) {
+    command[1] = sasl_opcode;
+    EXPECT_FALSE(can_be_kept_after(command));
+  }
+}
+
 TEST_F(KeptSession, FindsAMarkerThatArrivesInManyReads) {
   front.sends_single_bytes = true;
   for (const Protocol protocol : {Protocol::text, Protocol::binary}) {

@@ -108,6 +108,28 @@ TEST_F(Mistakes, AMissedUnlockOfAnotherObjectIsNamedOnce) {
   EXPECT_EQ(take_log(), "");
 }
 
+TEST_F(Mistakes, NestedZLockGuardsAndAnUnusableKeyAreNotBlamed) {
+  mcl::ZLock<Conflict> lock(plain, "key");
+  const std::lock_guard outer(lock);
+  const std::lock_guard inner(lock);
+  EXPECT_EQ(take_log(), "");
+
+  const std::string key = key_at(servers[0], "foreign");
+  servers[0].ask("set memcachedlock:" + key + " 0 0 1\r\nx");
+  mcl::with_zlock<Conflict>(plain, key, do_nothing)();
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, "running without its ZLock"));
+  EXPECT_FALSE(contains(log, "unlock()"));
+}
+
+TEST_F(Mistakes, AWaitForItselfDoesNotAdviseRenewal) {
+  const auto inner = mcl::with_lock(plain, "key", do_nothing);
+  EXPECT_THROW(mcl::with_lock(plain, "key", inner)(), mcl::LeaseLost);
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, "has expired"));
+  EXPECT_FALSE(contains(log, "with renew"));
+}
+
 TEST_F(Mistakes, NestedGuardsInAnOutageAreNotBlamed) {
   mcl::RLock lock(plain, key_at(servers[0]), {.on_unavailable = mcl::OnUnavailable::proceed});
   servers[0].stop();
@@ -164,18 +186,20 @@ TEST_F(Mistakes, AStandbyOrShortWaitsForAHolderInThisProcessAreSilent) {
 }
 
 TEST_F(Mistakes, AQueueThatMovesPastALongHolderIsSilent) {
-  const mcl::LockOptions options{.timeout = 3s, .renew = true, .slots = 2};
+  const mcl::LockOptions options{.timeout = 1s, .renew = true, .slots = 2};
   const std::jthread long_holder(mcl::with_lock(plain, "key", work_for(20s), options));
   sim::sleep(1s);
   std::vector<std::jthread> queue(10);
   for (std::jthread& thread : queue)
-    thread = std::jthread(mcl::with_lock(plain, "key", work_for(1s), options));
+    thread = std::jthread(mcl::with_lock(plain, "key", work_for(2s), options));
   queue.clear();
   EXPECT_EQ(take_log(), "");
 }
 
 TEST_F(Mistakes, AMinimumLockTimeIsSilent) {
-  mcl::with_lock(plain, "key", do_nothing, {.timeout = 3s, .at_least = 20s})();
+  const std::jthread job(
+      mcl::with_lock(plain, "key", work_for(2s), {.timeout = 3s, .at_least = 20s}));
+  sim::sleep(100ms);
   mcl::with_lock(plain, "key", do_nothing, 3s)();
   EXPECT_EQ(take_log(), "");
 }

@@ -116,7 +116,9 @@ struct SharedFailure {
 };
 
 /// Copies the exception that is being handled for another thread. An Error is copied deeply,
-/// because its copy constructor would share the message. Other exceptions are returned as they are.
+/// because its copy constructor would share the message. The copy has one of the types of
+/// SharedFailure, unless it is a NotSent or a NodeUnavailable. Other exceptions are returned as
+/// they are.
 [[nodiscard]] std::exception_ptr copy_current_error() noexcept;
 
 /// Returns the failure of a majority lock, which has the type and the server of `cause`.
