@@ -1,5 +1,5 @@
 // Measures how soon a service with TLS and majority locks works again after a fault of all three
-// lock servers. Prints the results of the rounds as a Markdown table.
+// lock servers. Prints a summary of the rounds as a Markdown table.
 //
 //   recovery_benchmark [ROUNDS [MILLISECONDS OF THE FAULT]]
 //
@@ -47,7 +47,8 @@ bool retry_until(Clock::time_point deadline, const std::function<void()>& call) 
   return false;
 }
 
-/// Returns the time from which 90% of the requests in every half second were served.
+/// Returns the arrival time from which 90% of the requests in every half second were served within
+/// 1 s.
 Seconds recovery_time(const Stream& after_fault, std::span<const Schedule> schedules) {
   Seconds recovered{};
   for (auto offset = 0ms; offset + 500ms <= after_fault.length; offset += 100ms) {
@@ -60,8 +61,8 @@ Seconds recovery_time(const Stream& after_fault, std::span<const Schedule> sched
 
 Recovery measure(DelayedNetwork& network, const LockServers& servers, const Fault& fault,
                  int processes, std::chrono::milliseconds time) {
-  constexpr auto start_interval = 100ms;
-  constexpr auto warm_up = 2s;
+  static constexpr auto start_interval = 100ms;
+  static constexpr auto warm_up = 2s;
   const auto start = Clock::now() + processes * start_interval + 1s;
   const auto length = warm_up + time + time_after_fault;
   const std::array streams{Stream{start, length, 1, 0, ExclusiveWork::hot_keys - 1},
@@ -77,8 +78,8 @@ Recovery measure(DelayedNetwork& network, const LockServers& servers, const Faul
     std::this_thread::sleep_for(number * start_interval);
     const auto client = servers.make_client(brief ? 10s : 300ms);
     mcl::Lock leader(client, fmt::format("{}/leader/{}", prefix, number), lock_options);
-    if (!retry_until(start + 1min, [&] { leader.lock(); }))
-      throw std::runtime_error("cannot acquire the renewed lease");
+    if (!retry_until(start + (brief ? 60s : warm_up), [&] { leader.lock(); }))
+      throw std::runtime_error("cannot acquire the renewed lease before the fault");
 
     const auto locked_work = mcl::with_lock(
         client, [&](int row) { return prefix + std::to_string(row); },
@@ -99,6 +100,9 @@ Recovery measure(DelayedNetwork& network, const LockServers& servers, const Faul
     for (const Program& server : servers.programs()) server.signal(SIGCONT);
   });
   work.throw_if_overlapped();
+  const Outcome before = outcome_of(streams[1].part(start, warm_up - 1s), schedules);
+  if (!brief && before.late + before.refused > 0)
+    throw std::runtime_error("requests failed before the fault; use an idle machine");
   const Stream after_fault = streams[1].part(start + warm_up + time, time_after_fault);
   return {recovery_time(after_fault, schedules).count(), *lost_leases};
 }
