@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <exception>
 #include <iostream>
 #include <memcachedlock/memcachedlock.hpp>
 #include <pqxx/pqxx>
@@ -34,7 +35,7 @@ pqxx::result exec_write(pqxx::nontransaction& work, const std::string& sql) {
   }
 }
 
-struct StaleVersion {};
+struct StaleVersion : std::exception {};
 
 void deposit(ConnectionPool& pool, int id, long amount) {
   ConnectionPool::Loan loan(pool);  // borrowed under the lock, so waiters hold no connection
@@ -50,17 +51,23 @@ void deposit(ConnectionPool& pool, int id, long amount) {
 }
 
 void make_deposits() {
+  auto options = memcachedlock::options_from_environment();
+  if (!options.best_effort) options.connect_timeout = options.operation_timeout = 50ms;
+  const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
+
   ConnectionPool pool(/*address=*/"", /*size=*/16);
   const auto key_fn = [](const ConnectionPool&, int id, long) {
     return "wallets/" + std::to_string(id);
   };
   const auto locked_deposit = memcachedlock::with_zlock<StaleVersion>(
-      key_fn, deposit, {.timeout = 500ms, .max_attempts = 10, .max_pending = 8});
+      client, key_fn, deposit, {.timeout = 500ms, .max_attempts = 10, .max_pending = 8});
   for (int i = 0; i < 3; ++i) {
     try {
       locked_deposit(pool, /*id=*/1, /*amount=*/10);
     } catch (const memcachedlock::Overloaded&) {  // deposit() did not run
       std::cout << "the wallet is busy, try again later\n";
+    } catch (const StaleVersion&) {  // nothing was written
+      std::cout << "every attempt conflicted, try again later\n";
     }
   }
 }
