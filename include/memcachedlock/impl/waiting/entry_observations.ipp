@@ -109,7 +109,8 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
     }
     if (!is_holder) continue;
 
-    if (old_entry == observation.entries.end()) observation.last_grant_at = now;
+    if (old_entry == observation.entries.end() || !old_entry->is_holder)
+      observation.last_grant_at = now;
     const bool is_in_use = !entry.reserved && now - since[index] < entry.lease;
     if (!is_in_use || !belongs_to_this_process(entry.acquisition_id)) continue;
     observation.local_holder = entry.label();

@@ -1,0 +1,36 @@
+// Which entries count as a slow holder in this process.
+#include "waiting/entry_observations.hpp"
+
+#include <gtest/gtest.h>
+
+#include "platform/process.hpp"
+
+namespace memcachedlock::detail::entry_observations_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+TEST(EntryObservations, TimeALocalHolderFromItsGrant) {
+  const RoutedLock lock(
+      std::make_shared<const LockSpec>(std::make_shared<Cluster>("127.0.0.1:1", ClientOptions{}),
+                                       Key("observed:", "", "key"), LockOptions{}, LockType::lock));
+  Record record;
+  record.entries = {{.acquisition_id = "other", .lease = 1s, .who = "-@there:1:1"},
+                    {.acquisition_id = next_acquisition_id(), .lease = 1s, .who = "-@here:1:1"}};
+  auto now = Clock::now();
+  const auto slow_holder_after = [&](Clock::duration time) {
+    for (const auto end = now + time; now < end; now += 100ms) {
+      ++record.entries.back().count;
+      (void)observe_entries(lock, record, now);
+    }
+    return take_slow_local_holder(lock, 1h);
+  };
+
+  EXPECT_EQ(slow_holder_after(5s), std::nullopt);
+  record.entries.erase(record.entries.begin());
+  EXPECT_EQ(slow_holder_after(2s), std::nullopt);
+  EXPECT_EQ(slow_holder_after(2s), "here:1:1");
+}
+
+}  // namespace
+}  // namespace memcachedlock::detail::entry_observations_test
