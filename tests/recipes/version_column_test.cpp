@@ -34,7 +34,6 @@ using wallets::make_deposits;
 
 long balance() { return execute("SELECT balance FROM wallets")[0][0].as<long>(); }
 
-// The faults share one test, because the default client reads the environment only once.
 TEST(VersionColumn, LosesNoUpdateUnderFaults) {
   LocalProxy proxy(ProxyKind::twemproxy);
   const LocalPostgres database;
