@@ -299,7 +299,9 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
     }
   }
   fmt::print("The measured round-trip time is {:.1f} ms.\n\n", median(round_trips_ms));
-  fmt::print("| Workload | Peer (calls per second) | Guard (× peer) | `with_zlock` (× peer) |\n");
+  fmt::print(
+      "| Workload | Baseline (calls per second) | Guard (× baseline) | `with_zlock` (× baseline) "
+      "|\n");
   fmt::print("|---|---|---|---|\n");
   for (const Row& row : rows) {
     fmt::print("| {} | {} | {} | {} |\n", row.workload.name,

@@ -5,6 +5,8 @@
 //
 // Starts its own servers. Exits with 1 if two holders overlap, and with 77 if it is not permitted
 // to create the network.
+#include <sched.h>
+
 #include <csignal>
 
 #include "cluster.hpp"
@@ -32,6 +34,15 @@ struct Recovery {
   double seconds = 0;
   int lost_leases = 0;
 };
+
+/// Confines this thread and its future children to one core, so that the clients cannot starve
+/// the servers, which would have their own hosts.
+void use_core(std::size_t core) {
+  cpu_set_t cores{};
+  CPU_SET(core, &cores);
+  if (!brief && sched_setaffinity(0, sizeof cores, &cores) != 0)
+    throw std::runtime_error("this benchmark needs the cores 0 and 1");
+}
 
 /// Retries `call` with exponential backoff, and returns whether it succeeded before `deadline`.
 bool retry_until(Clock::time_point deadline, const std::function<void()>& call) {
@@ -74,6 +85,7 @@ Recovery measure(DelayedNetwork& network, const LockServers& servers, const Faul
   const Shared<std::atomic<int>> lost_leases;
 
   const auto serve = [&](const Schedule& schedule) {
+    use_core(1);
     const auto number = &schedule - schedules.data();
     std::this_thread::sleep_for(number * start_interval);
     const auto client = servers.make_client(brief ? 10s : 300ms);
@@ -108,10 +120,14 @@ Recovery measure(DelayedNetwork& network, const LockServers& servers, const Faul
 }
 
 void run_benchmark(int rounds, std::chrono::milliseconds time) {
+  use_core(0);
   DelayedNetwork network(1 + LockServers::count);
   network.set_delay(1ms);
   const Certificates certificates;
   certificates.issue("server", "DNS:locks");
+  // The cost of a handshake depends on the key exchange, so use OpenSSL's own default (X25519)
+  // instead of the machine's configuration.
+  setenv("OPENSSL_CONF", "/dev/null", 1);
   mcl::TlsOptions tls = certificates.of_client();
   tls.server_name = "locks";
   const LockServers servers(network, 1, {.restart_window = lock_options.timeout, .tls = tls},
