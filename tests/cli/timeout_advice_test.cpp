@@ -40,7 +40,7 @@ std::string follow_advice(const LocalServer& server, mcl::ClientOptions options,
 TEST(TimeoutAdvice, QuotesTheKeyTheScopeAndThePrefix) {
   const LocalServer server;
   for (const char* const text :
-       {"key", "it's $HOME; `exit` \"*\" \\", "-x", "--", "list", "[a,b]"}) {
+       {"key", R"(it's $HOME; `exit` "*" \)", "-x", "--", "list", "[a,b]"}) {
     EXPECT_TRUE(contains(follow_advice(server, {}, text), " inspect "));
     EXPECT_TRUE(contains(follow_advice(server, {.prefix = "it's:"}, "key", text), " inspect "));
   }
