@@ -122,9 +122,9 @@ void KeyLease::warn_of_unlocked_reentry() noexcept {
   if (has_warned_of_reentry_.exchange(true)) return;
   note_reported_loss();
   lock_.warn(WarningKind::lost_lease,
-             "the lease on \"{}\" was lost ({}), so its owner runs unlocked until its outermost "
-             "unlock(); {}",
-             spec().key.text(), loss_advice(), missed_unlock_advice);
+             "the lease on \"{}\" was lost, so its owner runs unlocked until its outermost "
+             "unlock(); {} (about the loss: {})",
+             spec().key.text(), missed_unlock_advice, loss_advice());
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
