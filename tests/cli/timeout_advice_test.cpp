@@ -1,6 +1,7 @@
 // The command that a TimedOut error suggests can be pasted into a shell, and shows the holder.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <memcachedlock/memcachedlock.hpp>
 #include <string>
 
@@ -19,7 +20,8 @@ using namespace std::chrono_literals;
 /// Lets a lock time out, checks that the suggested command names its holder, and returns the error.
 std::string follow_advice(const LocalServer& server, mcl::ClientOptions options,
                           const std::string& key, const std::string& scope = {}) {
-  options.connect_timeout = options.operation_timeout = 1min;
+  options.connect_timeout = std::max(options.connect_timeout, 60'000ms);
+  options.operation_timeout = 1min;
   const mcl::MemcachedClient client(server.address(), options);
   mcl::Lock holder(client, key, {.timeout = 5min, .scope = scope, .note = "the-holder"});
   std::jthread([&] { holder.lock(); }).join();
@@ -62,6 +64,8 @@ TEST(TimeoutAdvice, ConnectsLikeTheClient) {
   options.best_effort = true;
   EXPECT_TRUE(contains(follow_advice(server, options, "key"), "--best-effort"));
   EXPECT_TRUE(contains(follow_advice(server, options, "other"), "--request-timeout 60000ms"));
+  options.connect_timeout = 2min;
+  EXPECT_TRUE(contains(follow_advice(server, options, "third"), "--request-timeout 120000ms"));
 }
 
 TEST(TimeoutAdvice, QuotesServersAndOmitsThePassword) {

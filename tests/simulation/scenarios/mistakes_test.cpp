@@ -108,6 +108,16 @@ TEST_F(Mistakes, AMissedUnlockOfAnotherObjectIsNamedOnce) {
   EXPECT_EQ(take_log(), "");
 }
 
+TEST_F(Mistakes, NestedWrappersAreToldOnlyOfTheLoss) {
+  mcl::with_zlock<Conflict>(plain, "key", [&] {
+    sim::sleep(31s);
+    mcl::with_zlock<Conflict>(plain, "key", do_nothing)();
+  })();
+  const std::string log = take_log();
+  EXPECT_TRUE(contains(log, "was lost during"));
+  EXPECT_FALSE(contains(log, "unlock()"));
+}
+
 TEST_F(Mistakes, NestedZLockGuardsAndAnUnusableKeyAreNotBlamed) {
   mcl::ZLock<Conflict> lock(plain, "key");
   const std::lock_guard outer(lock);
@@ -267,13 +277,12 @@ TEST_F(Mistakes, AShortNestedWaitIsNotBlamedForSlowWork) {
   }
 }
 
-TEST_F(Mistakes, ARenewedZLockIsNotToldToShortenItsTimeout) {
-  const auto write = mcl::with_zlock<Conflict>(plain, "key", work_for(5s), {.renew = true});
+TEST_F(Mistakes, ARenewedZLockIsToldToShortenItsMaxHold) {
+  const auto write =
+      mcl::with_zlock<Conflict>(plain, "key", work_for(5s), {.timeout = 2s, .renew = true});
   const std::jthread other(write);
   write();
-  const std::string log = take_log();
-  EXPECT_TRUE(contains(log, "max_hold"));
-  EXPECT_FALSE(contains(log, "shorter timeout"));
+  EXPECT_TRUE(contains(take_log(), "a shorter max_hold if it uses renew"));
 }
 
 TEST_F(Mistakes, ErrorsAndWarningsNameTheScope) {
@@ -326,6 +335,7 @@ TEST_F(Mistakes, ALostQuorumNamesTheFailedServersAndTheCause) {
     EXPECT_TRUE(contains(message, servers[1].address()));
     EXPECT_FALSE(contains(message, servers[2].address()));
     EXPECT_TRUE(contains(message, " is unavailable: "));
+    EXPECT_FALSE(contains(message, "can replace it"));
   };
   mcl::MajorityLock held(plain, "held", {.renew = true});
   held.lock();
@@ -341,6 +351,14 @@ TEST_F(Mistakes, ALostQuorumNamesTheFailedServersAndTheCause) {
   mcl::MajorityLock retrying(plain, "key", {.on_unavailable = mcl::OnUnavailable::retry});
   check(message_of<mcl::Unavailable>([&] { (void)retrying.try_lock_for(1s); }));
   check(take_log());
+}
+
+TEST_F(Mistakes, AQuorumThatOneFailureBreaksSaysThatTheServerWasNeeded) {
+  servers[0].stop();
+  const mcl::MemcachedClient first_user(list, {.prefix = "unused:"});
+  const std::string message =
+      message_of<mcl::Unavailable>([&] { lock_once(mcl::MajorityLock(first_user, "key")); });
+  EXPECT_TRUE(contains(message, servers[0].address() + " failed and no other server can replace"));
 }
 
 }  // namespace

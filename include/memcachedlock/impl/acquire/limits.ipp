@@ -29,17 +29,18 @@ bool has_usable_quorum(const LockSpec& spec) {
   return usable_servers >= spec.quorum_size();
 }
 
-/// Advises `inspect` only if the lock's name can be printed unchanged, because that command would
-/// otherwise look up a different lock and call it free.
+/// Advises `inspect` only if the key and scope can be printed unchanged, because that command
+/// would otherwise look up a different lock and call it free.
 std::string find_holder_advice(const RoutedLock& lock) {
   const std::string& scope = lock->options.scope;
   const ClientOptions& options = lock->cluster->options();
   std::string tool = tool_command(lock.membership().list->text(), options);
-  if (options.operation_timeout > ClientOptions().operation_timeout)
-    tool += fmt::format(" --request-timeout {}ms", options.operation_timeout.count());
+  const auto network_timeout = std::max(options.connect_timeout, options.operation_timeout);
+  if (network_timeout > ClientOptions().operation_timeout)
+    tool += fmt::format(" --request-timeout {}ms", network_timeout.count());
   if (lock->key.text() != lock->key.given() || excerpt(scope) != scope)
     return fmt::format(
-        "find the holder with `{} list`, because the lock's name is shortened or escaped here",
+        "find the holder with `{} list`, because the key or scope is shortened or escaped here",
         tool);
   return fmt::format(
       "find the holder with `{}{} inspect {}{}`", tool, tool_option("--scope", scope),

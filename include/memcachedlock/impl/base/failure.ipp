@@ -72,8 +72,10 @@ std::exception_ptr copy_current_error() noexcept try {
 
 SharedFailure lost_quorum(const std::set<std::string>& failed_servers, const Error& cause) {
   SharedFailure failure = SharedFailure::of(cause);
-  failure.what = fmt::format("a majority lock has no quorum, because {} failed: {}",
-                             fmt::join(failed_servers, " and "), failure.what);
+  const char* const why_one_is_enough =
+      failed_servers.size() == 1 ? " and no other server can replace it" : "";
+  failure.what = fmt::format("a majority lock has no quorum, because {} failed{}: {}",
+                             fmt::join(failed_servers, " and "), why_one_is_enough, failure.what);
   return failure;
 }
 

@@ -23,8 +23,8 @@ using std::chrono::milliseconds;
 namespace {
 
 constexpr const char* max_hold_advice =
-    "it was held for the maximum time that LockOptions::max_hold allows; increase max_hold, or "
-    "shorten the work";
+    "it was held for the maximum time that LockOptions::max_hold allows; find out whether the work "
+    "hung, and otherwise increase max_hold";
 // This text deliberately does not advise a longer `timeout`, because applications choose a short
 // one so that other writers can overtake a slow call.
 constexpr const char* fail_open_timeout_advice =
@@ -119,12 +119,13 @@ void KeyLease::warn_if_lost() noexcept {
 }
 
 void KeyLease::warn_of_unlocked_reentry() noexcept {
-  if (has_warned_of_reentry_.exchange(true)) return;
+  // A plain with_zlock() call cannot miss its unlock(), which will report the loss.
+  if (renewal_policy_.is_unexposed() || has_warned_of_reentry_.exchange(true)) return;
   note_reported_loss();
   lock_.warn(WarningKind::lost_lease,
              "the lease on \"{}\" was lost, so its owner runs unlocked until its outermost "
-             "unlock(); {} (about the loss: {})",
-             spec().key.text(), missed_unlock_advice, loss_advice());
+             "unlock(); {}; {}",
+             spec().key.text(), loss_advice(), missed_unlock_advice);
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {

@@ -20,8 +20,8 @@ namespace {
 const std::vector<std::string> no_lost_keys;
 
 constexpr const char* nested_lock_advice =
-    "call unlock() first, even if the thread that locked it has exited, or use an RLock for nested "
-    "calls (which cannot upgrade a shared lock)";
+    "use an RLock for nested calls (which cannot upgrade a shared lock), and otherwise call "
+    "unlock() first, even if the thread that locked it has exited";
 
 }  // namespace
 
