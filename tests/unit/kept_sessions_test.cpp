@@ -138,6 +138,28 @@ TEST_F(KeptSession, ThatIsSilentDoesNotDelayTheRestartWatch) {
   }));
 }
 
+TEST_F(KeptSession, ThatIsSilentDoesNotDelayAnExtension) {
+  options.operation_timeout = 200ms;
+  options.connect_timeout = 1s;
+  options.connections = 1;
+  Lock lock(MemcachedClient(address.to_string(), options), "key", {.timeout = 5min});
+  until_answered([&] { lock.lock(); });
+  const auto is_extended = [&] {
+    try {
+      return lock.extend();
+    } catch (const Unavailable&) {
+      return false;
+    }
+  };
+  // The restart watch may meet the stall first, in which case the first extension succeeds.
+  EXPECT_TRUE(eventually([&] {
+    front.resume();
+    EXPECT_TRUE(eventually(is_extended));
+    front.stall(Stall::response);
+    return !is_extended() && front.has_stalled && is_extended();
+  }));
+}
+
 TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
   time_out_established_session();
   std::this_thread::sleep_for(2s);

@@ -14,6 +14,7 @@
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../entry/removal.hpp"
+#include "../net/kept_sessions.hpp"
 #include "../waiting/local_queue.hpp"
 #include "hand_off.hpp"
 
@@ -186,6 +187,7 @@ bool SingleLease::may_renew(RenewalKind kind) const {
 /// entry at a second server, or if its full duration must increase, because both cases need
 /// additional requests.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
+  const RenewalScope renewal_scope;
   if (calls.size() > 1) {
     for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
       try {
