@@ -1,6 +1,8 @@
 // Runs the billing example with TLS through a restart and a freeze of its lock servers.
 // The example's headers are included first, so that they stay outside the namespace below.
 #include <gtest/gtest.h>
+#include <linux/filter.h>
+#include <sys/socket.h>
 
 #include <algorithm>
 #include <array>
@@ -119,6 +121,18 @@ TEST_F(BillingExample, OutlastsASlowStatementAndAReadOnlyConnection) {
 
   on_insert("PERFORM pg_sleep(30)");
   EXPECT_EQ(instance.charge("slow", 1, 1), 503);
+}
+
+TEST_F(BillingExample, HasSettingsThatEndAQueryOnASilentConnection) {
+  const LocalPgBouncer tcp_front(database, "");  // The database itself has only a Unix socket.
+  pqxx::connection connection(tcp_front.address() + ' ' + billing::database_settings);
+  sock_filter drop{BPF_RET | BPF_K, 0, 0, 0};
+  const sock_fprog filter{1, &drop};
+  ASSERT_EQ(setsockopt(connection.sock(), SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter), 0);
+
+  const auto began = std::chrono::steady_clock::now();
+  EXPECT_THROW(pqxx::nontransaction(connection).exec("SELECT 1"), pqxx::failure);
+  EXPECT_LT(std::chrono::steady_clock::now() - began, 1min);
 }
 
 TEST_F(BillingExample, KeepsItsLimitsAndItsLeaderThroughARestartAndAFreeze) {
