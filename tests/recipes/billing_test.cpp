@@ -130,6 +130,7 @@ TEST_F(BillingExample, HasSettingsThatEndAQueryOnASilentConnection) {
   const sock_fprog filter{1, &drop};
   ASSERT_EQ(setsockopt(connection.sock(), SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter), 0);
 
+  // Without the settings, the query blocks for about 15 minutes.
   const auto began = std::chrono::steady_clock::now();
   EXPECT_THROW(pqxx::nontransaction(connection).exec("SELECT 1"), pqxx::failure);
   EXPECT_LT(std::chrono::steady_clock::now() - began, 1min);

@@ -118,6 +118,16 @@ TEST_F(Mistakes, NestedWrappersAreToldOnlyOfTheLoss) {
   EXPECT_FALSE(contains(log, "unlock()"));
 }
 
+TEST_F(Mistakes, AMissedUnlockInsideAWrapperIsNamed) {
+  mcl::ZLock<Conflict> lock(plain, "key");
+  mcl::with_zlock<Conflict>(plain, "key", [&] {
+    sim::sleep(31s);
+    lock.lock();
+    EXPECT_FALSE(lock.owns_lock());
+  })();
+  EXPECT_TRUE(contains(take_log(), "an unlock() is missing"));
+}
+
 TEST_F(Mistakes, NestedZLockGuardsAndAnUnusableKeyAreNotBlamed) {
   mcl::ZLock<Conflict> lock(plain, "key");
   const std::lock_guard outer(lock);

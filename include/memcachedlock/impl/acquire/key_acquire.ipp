@@ -116,7 +116,10 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     // A ZLock may proceed without the lock, because it only reduces contention in front of a
     // transactional store, which rejects conflicting writes itself.
     if (spec().type == LockType::zlock) {
-      lease->warn_of_unlocked_reentry();
+      // Plain with_zlock() calls cannot miss an unlock(), and their release reports the loss.
+      const bool are_all_calls_plain =
+          !spec().exposes_lease && lease->renewal_policy().is_unexposed();
+      if (!are_all_calls_plain) lease->warn_of_unlocked_reentry();
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
     }

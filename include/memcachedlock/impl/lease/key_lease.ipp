@@ -119,8 +119,7 @@ void KeyLease::warn_if_lost() noexcept {
 }
 
 void KeyLease::warn_of_unlocked_reentry() noexcept {
-  // A plain with_zlock() call cannot miss its unlock(), which will report the loss.
-  if (renewal_policy_.is_unexposed() || has_warned_of_reentry_.exchange(true)) return;
+  if (has_warned_of_reentry_.exchange(true)) return;
   note_reported_loss();
   lock_.warn(WarningKind::lost_lease,
              "the lease on \"{}\" was lost, so its owner runs unlocked until its outermost "

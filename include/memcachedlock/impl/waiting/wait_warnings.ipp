@@ -16,8 +16,7 @@ thread_local bool is_in_standby_scope = false;
 const char* advice_on_slow_holder(const LockOptions& options) {
   if (options.renew || options.timeout > min_slow_hold)
     return ", or give its ZLock a shorter timeout (a shorter max_hold if it uses renew), after "
-           "which "
-           "other writers overtake it";
+           "which other writers overtake it";
   return "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its timeout";
 }
 
