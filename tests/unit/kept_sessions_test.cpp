@@ -142,22 +142,26 @@ TEST_F(KeptSession, ThatIsSilentDoesNotDelayAnExtension) {
   options.operation_timeout = 200ms;
   options.connect_timeout = 1s;
   options.connections = 1;
-  Lock lock(MemcachedClient(address.to_string(), options), "key", {.timeout = 5min});
-  until_answered([&] { lock.lock(); });
-  const auto is_extended = [&] {
+  const auto is_extended = [](Lock& lock) {
     try {
       return lock.extend();
     } catch (const Unavailable&) {
       return false;
     }
   };
-  // The restart watch may meet the stall first, in which case the first extension succeeds.
-  EXPECT_TRUE(eventually([&] {
+  // The restart watch may meet the stall first. Each try needs a new client, because an earlier
+  // session could respond in place of the silent one.
+  for (int tries = 0; tries < 20; ++tries) {
     front.resume();
-    EXPECT_TRUE(eventually(is_extended));
+    Lock lock(MemcachedClient(address.to_string(), options), std::to_string(tries));
+    until_answered([&] { lock.lock(); });
     front.stall(Stall::response);
-    return !is_extended() && front.has_stalled && is_extended();
-  }));
+    if (is_extended(lock) || !front.has_stalled) continue;
+    // A wait for the silent session would take the whole connect timeout.
+    const auto deadline = Clock::now() + options.connect_timeout / 2;
+    if (is_extended(lock) && Clock::now() < deadline) return;
+  }
+  FAIL() << "every extension waited for the silent session";
 }
 
 TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
