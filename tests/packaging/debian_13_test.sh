@@ -9,7 +9,8 @@ mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io trixie "$root" >/dev/
 mkdir "$root/source"
 git -C "$source" ls-files -z --cached --others --exclude-standard |
   tar -C "$source" --null --ignore-failed-read -T - -c | tar -C "$root/source" -x
-cp /etc/resolv.conf "$root/etc/"
+# SASL resolves this machine's name for every connection, which can take seconds without /etc/hosts.
+cp /etc/{hosts,resolv.conf} "$root/etc/"
 
 services() { find "$root"/etc/{systemd/system,rc2.d} -type l -not -name 'K*' | sort; }
 before=$(services)
