@@ -159,9 +159,10 @@ TEST_F(KeptSession, ThatIsSilentDoesNotDelayAnExtension) {
     if (is_extended(lock) || !front.has_stalled) continue;
     // A wait for the silent session would take the whole connect timeout.
     const auto deadline = Clock::now() + options.connect_timeout / 2;
-    if (is_extended(lock) && Clock::now() < deadline) return;
+    const int accepted = front.accepted;
+    if (is_extended(lock) && Clock::now() < deadline && front.accepted > accepted) return;
   }
-  FAIL() << "every extension waited for the silent session";
+  FAIL() << "no extension bypassed a silent session";
 }
 
 TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
