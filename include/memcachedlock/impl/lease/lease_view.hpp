@@ -15,8 +15,8 @@ namespace memcachedlock::detail {
 inline constexpr const char* short_lease_advice =
     "increase the lease duration (timeout), or set renew";
 inline constexpr const char* missed_unlock_advice =
-    "if this call is not nested, an unlock() is missing, so call unlock() after every lock(), even "
-    "if owns_lock() is false";
+    "check whether an unlock() is missing, because every lock() needs one, even if owns_lock() is "
+    "false";
 
 /// The queries that code running under a lock can make about the lease of one key (KeyLease) or of
 /// several keys (SetLease). Thread safe. No method sends a request.
