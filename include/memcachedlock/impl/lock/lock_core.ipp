@@ -39,8 +39,8 @@ namespace {
 }
 
 /// A reentrant hold has no lock if the enclosing hold has none, so an unlock() that was missed
-/// during an outage leaves all later calls unprotected. A nested call looks the same, so the advice
-/// is conditional. While the circuit breaker is open, the outage has its own warning.
+/// during an outage leaves all later calls unprotected. A correctly nested call looks the same, so
+/// it is warned too. While the circuit breaker is open, the outage has its own warning.
 void warn_if_reentered_unlocked(const SharedSpec& spec, const KeyHold& key) noexcept {
   if (key.lease || RoutedLock(spec).is_breaker_open()) return;
   RoutedLock(spec).warn(
