@@ -47,16 +47,18 @@ TEST_F(Cli, ListShowsTheLocksOfAllServers) {
 }
 
 TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
+  // With several threads, memcached can count a connection after it has served a later one.
+  LocalServer first({"-t", "1"});
   const LocalServer second;
-  const std::string all = server.address() + "," + second.address();
+  const std::string all = first.address() + "," + second.address();
   const auto client = patient_client(all);
   std::string key = "my job";
-  while (client.server_of(key).to_string() != server.address()) key += 's';
+  while (client.server_of(key).to_string() != first.address()) key += 's';
   // Copy an ordinary lock's record, because a majority lock would wait for the restart guard.
   mcl::Lock lock(client, key, {.timeout = 1h, .restart_guard = unwatched});
   lock.lock();
   const std::string item = mcl::Key("memcachedlock:", "", key).item();
-  const std::string record = server.get(item);
+  const std::string record = first.get(item);
   (void)second.ask("set memcachedlock:^1^" + item.substr(item.find(':') + 1) + " 0 0 " +
                    std::to_string(record.size()) + "\r\n" + record);
   const auto expect_listed_once = [&] {
@@ -65,20 +67,20 @@ TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
     EXPECT_EQ(locks[0]["key"], key);
   };
   expect_listed_once();
-  (void)server.ask("delete " + item);
+  (void)first.ask("delete " + item);
   expect_listed_once();
 
-  server.pause();
+  first.pause();
   const auto began = std::chrono::steady_clock::now();
   EXPECT_EQ(mcl::list_locks(client, mcl::parse_servers(second.address()).front(), 3s).size(), 1U);
   EXPECT_LT(std::chrono::steady_clock::now() - began, client.options().operation_timeout);
-  server.resume();
-  (void)server.get(item);  // The server accepts the listing's abandoned connection first.
-  const long connections = server.counted({"total_connections"});
+  first.resume();
+  (void)first.get(item);  // The server accepts the listing's abandoned connection first.
+  const long connections = first.counted({"total_connections"});
   (void)mcl::inspect(client, key);
-  EXPECT_EQ(server.counted({"total_connections"}), connections + 1);  // that of counted() itself
+  EXPECT_EQ(first.counted({"total_connections"}), connections + 1);  // that of counted() itself
 
-  server.stop();
+  first.stop();
   expect_listed_once();
 }
 
