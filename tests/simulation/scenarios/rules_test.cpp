@@ -59,7 +59,8 @@ TEST_F(Rules, AGrantAfterTheEndOfAWaitIsConfirmedFirst) {
   first.lock();
   bool holds = false;
   const sim::Process waiter([&] {
-    UnexposedLock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 2s});
+    // With a lease of 2 s or more, the waiter would get a hint and confirm before its grant.
+    UnexposedLock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 1'900ms});
     const std::lock_guard held(lock);
     holds = true;
     sim::sleep(1s);
