@@ -59,7 +59,7 @@ TEST_F(Rules, AGrantAfterTheEndOfAWaitIsConfirmedFirst) {
   first.lock();
   bool holds = false;
   const sim::Process waiter([&] {
-    // With a lease of 2 s or more, the waiter would get a hint and confirm before its grant.
+    // With a lease of 2 s to 30 s, the waiter would get a release hint and confirm early.
     UnexposedLock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 1'900ms});
     const std::lock_guard held(lock);
     holds = true;
