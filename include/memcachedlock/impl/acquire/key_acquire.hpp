@@ -7,6 +7,7 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <memory>
 #include <new>
 #include <optional>
@@ -40,6 +41,20 @@ struct KeyHold {
   [[nodiscard]] bool is_locked() const noexcept {
     return kind == Kind::acquired || kind == Kind::reentered;
   }
+};
+
+class SingleAcquire;
+
+/// How far the batches of a set have brought a key whose acquire has not taken its first step.
+struct PrefetchState {
+  enum class Kind {
+    unsent,       ///< `unsent_acquire` has a request for the next batch to its server.
+    may_succeed,  ///< No further batch is needed, and nothing suggests a wait.
+    has_failed,   ///< Too many of the key's servers have failed.
+    must_wait     ///< Another client holds the key, or another thread is ahead of this one.
+  };
+  Kind kind;
+  SingleAcquire* unsent_acquire = nullptr;
 };
 
 /// Acquires one key. This class handles reentrancy, the result and observer events, while its
@@ -82,6 +97,12 @@ class KeyAcquire : public Operation {
   [[nodiscard]] virtual Server& server() const = 0;
   /// Returns the lock that blocked the acquire, for use in the timeout error.
   [[nodiscard]] virtual RoutedLock blocking_lock() const { return routed_lock(); }
+
+  /// Prepares the key's next request for a batch, if it needs one. Does not contact memcached. Call
+  /// it only before the first step.
+  [[nodiscard]] virtual PrefetchState prepare_prefetch() = 0;
+  /// Returns the acquires that may have a response from a batch. The other elements are null.
+  [[nodiscard]] virtual std::array<SingleAcquire*, max_replicas> prepared_acquires() noexcept = 0;
 
  protected:
   /// Keeps references to `owner` and `wait`.

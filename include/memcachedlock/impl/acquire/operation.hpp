@@ -86,8 +86,13 @@ struct NextStep {
   /// then fixed, so the driver can start later asynchronous acquires of the key without breaking
   /// FIFO order.
   bool is_in_local_queue = false;
+  /// Whether the acquire only moves on to its next server, instead of waiting for its key.
+  bool continues = false;
 
   static NextStep now_at(Server& server) { return {Clock::now(), &server}; }
+  static NextStep continue_at(Server& server) {
+    return {.due = Clock::now(), .server = &server, .continues = true};
+  }
 };
 
 /// A state machine that ThreadDriver or AsyncDriver runs. Used by one thread at a time.

@@ -109,7 +109,6 @@ class Contender {
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
   void throw_if_modes_conflict(const Record& record);
-  [[nodiscard]] bool can_join_current_holders(const Record& record) const;
   /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
   /// it must refresh its entry.
   void fill_in_queue_state(const Record& record, AcquireState& state);

@@ -398,7 +398,7 @@ AcquireState Contender::summarize_record(const Record& record, const Response& r
   state.is_free = record.entries.empty();
   if (state.has_expired_entries || state.is_free) return state;
 
-  state.can_join_holders = can_join_current_holders(record);
+  state.can_join_holders = can_join_holders(record, lock_request());
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
   state.append_can_succeed = cas_id_before_enqueue_ != response.snapshot.lock->cas.id;
   const bool will_share_with_holders =
@@ -423,12 +423,6 @@ void Contender::throw_if_modes_conflict(const Record& record) {
   if (is_mode_compatible(record, lock_request())) return;
   entry_.dequeue_now();
   throw_mode_conflict(record, lock_request());
-}
-
-bool Contender::can_join_current_holders(const Record& record) const {
-  const OwnerId& owner = lock_request().owner;
-  if (owner.is_named() && record.is_held_by(owner.word(), spec().capacity)) return true;
-  return record.entries.size() < max_record_entries && record.has_room_for(spec().capacity);
 }
 
 void Contender::fill_in_queue_state(const Record& record, AcquireState& state) {

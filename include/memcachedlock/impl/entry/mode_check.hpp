@@ -34,6 +34,14 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
           holder_capacity == requested_capacity);
 }
 
+/// Whether a new entry would hold the lock at once, together with the current holders.
+[[nodiscard]] inline bool can_join_holders(const Record& record, const LockRequest& lock_request) {
+  const OwnerId& owner = lock_request.owner;
+  const Capacity capacity = lock_request.lock->capacity;
+  if (owner.is_named() && record.is_held_by(owner.word(), capacity)) return true;
+  return record.entries.size() < max_record_entries && record.has_room_for(capacity);
+}
+
 /// Throws the error of an acquire that may not wait: WouldDeadlock or SlotsDiffer.
 [[noreturn]] inline void throw_mode_conflict(const Record& record,
                                              const LockRequest& lock_request) {

@@ -2,19 +2,22 @@
 #pragma once
 
 #include <cstddef>
+#include <optional>
 #include <variant>
+#include <vector>
 
 #include "../acquire/single_acquire.hpp"
-#include "../base/parallel.hpp"
 #include "../base/small_array.hpp"
 #include "../majority/majority_acquire.hpp"
+#include "batch_plan.hpp"
 #include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
 
-/// Owns the KeyAcquire of each key of a set, and sends their first requests in batches. A batch can
-/// obtain a key before an earlier one, so the caller must call end_from() for all later keys before
-/// it waits for a key. Keys are identified by their index in the lock order.
+/// Owns the KeyAcquire of each key of a set. Later keys share the requests of the current key, up
+/// to the first key that must wait. A batch can therefore obtain a key before an earlier one, so
+/// the caller must call begin_wait() before it waits. Keys are identified by their index in the
+/// lock order.
 class BatchedAcquires {
  public:
   /// Skips the keys that `hold` marks as `unprotected`. Keeps references to all three arguments.
@@ -26,20 +29,22 @@ class BatchedAcquires {
   [[nodiscard]] KeyAcquire* find(std::size_t index) const noexcept {
     return index < states_.size() ? states_[index].acquire : nullptr;
   }
-  /// Returns when begin() last started acquires.
+  /// Returns when the current series of requests began. A server that has timed out since then is
+  /// not contacted again (see FailFastScope).
   [[nodiscard]] Clock::time_point started_at() const noexcept { return started_at_; }
 
   /// Starts the acquire of this key unless it is in progress, together with those of the later keys
   /// that may share its requests. Returns whether prefetch() must run before its first step.
   [[nodiscard]] bool begin(std::size_t index);
-  /// Sends the next batch if it is for `current_server`. Returns the server of the batch after
-  /// that, or null if the acquire of this key can take its first step.
-  [[nodiscard]] Server* prefetch(std::size_t index, Server& current_server);
+  /// Sends batches until none is left or one fails. An asynchronous acquire may block only on
+  /// `current_server`, so the result is the server of its next batch. Otherwise it is null.
+  [[nodiscard]] Server* prefetch(std::size_t index, const Server& current_server);
+  /// Ends the acquires of the keys after `index`, for which the caller is about to wait.
+  void begin_wait(std::size_t index, Server& first_server) noexcept;
 
   void end(std::size_t index) noexcept;
-  /// Ends the acquires of the keys from `index` on, and releases any of these keys that a batch has
-  /// obtained, starting at `first_server`. An asynchronous acquire releases them in the background.
-  void end_from(std::size_t index, Server& first_server) noexcept;
+  /// Ends all acquires, so that the set can start over.
+  void reset(Server& first_server) noexcept;
   /// Releases the keys from `index` on that a batch has obtained from `target_server`. Returns
   /// another server that still has such keys, or null.
   Server* release_prefetched(std::size_t index, Server& target_server) noexcept;
@@ -56,14 +61,24 @@ class BatchedAcquires {
     bool is_skipped = false;
   };
 
+  [[nodiscard]] bool must_acquire_alone(std::size_t index) const;
+  [[nodiscard]] std::size_t take_window(std::size_t index) noexcept;
   void begin_one(std::size_t index);
+  [[nodiscard]] std::vector<UnsentRequest> unsent_requests(std::size_t index);
+  [[nodiscard]] bool send(const std::vector<UnsentRequest>& batch);
+  void end_from(std::size_t index, Server& first_server) noexcept;
 
   const LockKeys& keys_;
   const OwnerId& owner_;
   WaitContext& wait_;
   SmallArray<KeyState> states_;
+  // The maximum number of keys whose acquires begin together.
+  std::size_t window_size_ = states_.size();
+  bool has_waited_ = false;
+  bool starts_new_series_ = true;
   Clock::time_point started_at_{};
-  GroupedBy<Server, Contender*> batches_;
+  // The time that the caller was willing to wait at first. Unset for a single key or no limit.
+  std::optional<Clock::duration> wait_timeout_;
 };
 
 }  // namespace memcachedlock::detail

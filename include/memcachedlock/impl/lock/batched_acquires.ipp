@@ -1,7 +1,8 @@
 #include "batched_acquires.hpp"
 
+#include <algorithm>
 #include <span>
-#include <vector>
+#include <utility>
 
 #include "../entry/prefetch.hpp"
 #include "../platform/thread_guards.hpp"
@@ -12,15 +13,46 @@ BatchedAcquires::BatchedAcquires(const LockKeys& keys, const LockHold& hold, Wai
     : keys_(keys), owner_(hold.owner), wait_(wait), states_(keys.specs.size()) {
   for (std::size_t index = 0; index < states_.size(); ++index)
     states_[index].is_skipped = hold.keys[index].kind == KeyHold::Kind::unprotected;
+  if (states_.size() > 1 && wait.deadline) wait_timeout_ = *wait.deadline - Clock::now();
 }
 
 bool BatchedAcquires::begin(std::size_t index) {
-  if (states_[index].acquire != nullptr) return false;
+  if (states_[index].acquire == nullptr) {
+    const std::size_t count = must_acquire_alone(index) ? 1 : take_window(index);
+    for (std::size_t offset = 0; offset < count; ++offset) begin_one(index + offset);
 
-  const std::size_t end = keys_.first().is_majority() ? index + 1 : states_.size();
-  for (std::size_t each = index; each < end; ++each) begin_one(each);
-  started_at_ = states_[index].acquire->started();
-  return end - index > 1;
+    // A hung server must cost only one timeout between two waits. Majority locks rely on the
+    // circuit breaker for that, and may need a server that has recovered meanwhile.
+    if (std::exchange(starts_new_series_, false) || keys_.specs[index]->is_majority())
+      started_at_ = states_[index].acquire->started();
+    if (count == 1) return false;
+  }
+  return states_[index].acquire->prepare_prefetch().kind == PrefetchState::Kind::unsent;
+}
+
+bool BatchedAcquires::must_acquire_alone(std::size_t index) const {
+  if (index + 1 == states_.size()) return true;
+  const RoutedLock lock(keys_.specs[index]);
+
+  // A competitor needs a few round trips to release the keys that it has obtained out of order.
+  // Overlapping majority sets that cannot wait for that would fail together.
+  if (lock->is_majority()) {
+    const auto min_wait =
+        8 * lock.server().round_trips().smoothed() + std::chrono::milliseconds(10);
+    if (wait_.mode != WaitMode::thread || (wait_timeout_ && *wait_timeout_ < min_wait)) return true;
+  }
+
+  // Recording a longer lease changes the server metadata, which would outdate the responses of all
+  // other keys in the batch.
+  const RestartTracker& tracker = lock.server().restart_tracker();
+  return tracker.has_seen_metadata() && lock->options.timeout > tracker.longest_lease();
+}
+
+/// Returns how many acquires begin at `index`, and lets the next window grow.
+std::size_t BatchedAcquires::take_window(std::size_t index) noexcept {
+  const std::size_t count = std::min(window_size_, states_.size() - index);
+  window_size_ = std::min(4 * window_size_, states_.size());
+  return count;
 }
 
 void BatchedAcquires::begin_one(std::size_t index) {
@@ -34,29 +66,70 @@ void BatchedAcquires::begin_one(std::size_t index) {
   }
 }
 
-Server* BatchedAcquires::prefetch(std::size_t index, Server& current_server) {
-  if (batches_.empty()) {
-    for (KeyState& state : std::span(states_).subspan(index)) {
-      auto* const acquire = std::get_if<SingleAcquire>(&state.storage);
-      if (acquire == nullptr) continue;
-      // The later keys would have to be released again before the wait for this one.
-      if (acquire->must_wait_for_local_threads()) break;
-      Contender* const contender = acquire->contender_to_prefetch();
-      if (contender != nullptr) group_of(acquire->server(), batches_).push_back(contender);
-    }
+Server* BatchedAcquires::prefetch(std::size_t index, const Server& current_server) {
+  for (;;) {
+    const Patience patience =
+        wait_.has_deadline_passed() ? Patience::cannot_wait : Patience::can_wait;
+    const std::vector<UnsentRequest> batch = plan_batch(unsent_requests(index), patience);
+    if (batch.empty()) return nullptr;
+
+    Server* const server = batch.front().server;
+    if (wait_.mode == WaitMode::event_loop && server != &current_server) return server;
+    // The key's own step finds out what a failure means, for example that the server list has
+    // changed.
+    if (!send(batch)) return nullptr;
   }
-  if (!batches_.empty() && batches_.front().first == &current_server) {
-    const NoCancellation no_cancellation;
-    // If one request gets no response, the remaining ones fail without being sent.
-    const FailFastScope scope(started_at_);
-    const unsigned generation = process_generation();
-    const bool has_response = prefetch_locks(current_server, batches_.front().second);
-    batches_.erase(batches_.begin());
-    const bool will_acquire_fail =
-        !has_response && keys_.first().options.on_unavailable != OnUnavailable::proceed;
-    if (will_acquire_fail || generation != process_generation()) batches_.clear();
+}
+
+/// Returns the next requests of the keys from `index` on. Stops at a key that will wait or fail,
+/// because the later keys would then have to be released again.
+std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
+  using enum PrefetchState::Kind;
+  std::vector<UnsentRequest> requests;
+  for (; index < states_.size(); ++index) {
+    if (is_skipped(index)) continue;
+    if (states_[index].acquire == nullptr) break;
+
+    const LockOptions& options = keys_.specs[index]->options;
+    const bool is_failure_final = options.on_unavailable != OnUnavailable::proceed;
+    const auto [kind, acquire] = states_[index].acquire->prepare_prefetch();
+    if (kind == must_wait || (kind == has_failed && is_failure_final)) break;
+    if (kind != unsent) continue;
+
+    Server& server = acquire->server();
+    const bool needs_this_server = is_failure_final && !options.majority;
+    requests.push_back(
+        {index, &server, needs_this_server && server.health().has_shared_failure(), acquire});
   }
-  return batches_.empty() ? nullptr : batches_.front().first;
+  return requests;
+}
+
+/// Returns false if a request has failed.
+bool BatchedAcquires::send(const std::vector<UnsentRequest>& batch) {
+  std::vector<Contender*> contenders;
+  for (const UnsentRequest& request : batch) {
+    if (Contender* const contender = request.acquire->contender_to_prefetch())
+      contenders.push_back(contender);
+  }
+  const NoCancellation no_cancellation;
+  // If one request gets no response, the remaining ones fail without being sent.
+  const FailFastScope scope(started_at_);
+  return prefetch_locks(*batch.front().server, contenders);
+}
+
+void BatchedAcquires::begin_wait(std::size_t index, Server& first_server) noexcept {
+  end_from(index + 1, first_server);
+  starts_new_series_ = true;
+  // After repeated waits, windows start small. Otherwise each contended key would cost a write to
+  // all later keys.
+  if (std::exchange(has_waited_, true)) window_size_ = Server::max_locks_per_request;
+}
+
+void BatchedAcquires::reset(Server& first_server) noexcept {
+  end_from(0, first_server);
+  starts_new_series_ = true;
+  has_waited_ = false;
+  window_size_ = states_.size();
 }
 
 void BatchedAcquires::end(std::size_t index) noexcept {
@@ -67,8 +140,9 @@ void BatchedAcquires::end(std::size_t index) noexcept {
   state.storage.emplace<NoAcquire>();
 }
 
+/// Ends the acquires of the keys from `index` on, and releases any of these keys that a batch has
+/// obtained. An asynchronous acquire releases them in the background.
 void BatchedAcquires::end_from(std::size_t index, Server& first_server) noexcept {
-  batches_.clear();
   if (wait_.mode != WaitMode::event_loop) {
     for (Server* server = &first_server; server != nullptr;)
       server = release_prefetched(index, *server);
@@ -80,13 +154,15 @@ Server* BatchedAcquires::release_prefetched(std::size_t index, Server& target_se
   std::vector<Contender*> granted_contenders;
   Server* next_server = nullptr;
   for (KeyState& state : std::span(states_).subspan(index)) {
-    auto* const acquire = std::get_if<SingleAcquire>(&state.storage);
-    Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
-    if (contender == nullptr) continue;
-    if (&acquire->server() == &target_server) {
-      granted_contenders.push_back(contender);
-    } else {
-      next_server = &acquire->server();
+    if (state.acquire == nullptr) continue;
+    for (SingleAcquire* const acquire : state.acquire->prepared_acquires()) {
+      Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
+      if (contender == nullptr) continue;
+      if (&acquire->server() == &target_server) {
+        granted_contenders.push_back(contender);
+      } else {
+        next_server = &acquire->server();
+      }
     }
   }
   const NoCancellation no_cancellation;
