@@ -108,7 +108,7 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
 bool BatchedAcquires::send(const std::vector<UnsentRequest>& batch) {
   std::vector<Contender*> contenders;
   for (const UnsentRequest& request : batch) {
-    if (Contender* const contender = request.acquire->contender_to_prefetch())
+    if (Contender* const contender = request.acquire->contender_to_prefetch(batch.size()))
       contenders.push_back(contender);
   }
   const NoCancellation no_cancellation;
