@@ -510,7 +510,7 @@ TEST_P(LateResponse, NeverAnswersAnotherRequest) {
   }
   write.follows_read = options.protocol == Protocol::text;
   test(send_write);
-  test([&](Connection& connection) { connection.send_without_reply(write); });
+  test([&](Connection& connection) { connection.send_without_reply({&write, 1}); });
   test([&](Connection& connection) { connection.compare_and_swap("k", "new", 0, write.cas); });
   test([&](Connection& connection) { connection.compare_and_delete("k", write.cas); });
   test([](Connection& connection) { connection.remove("k"); });
