@@ -12,6 +12,7 @@
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/detail/messages/mixed_locks.hpp"
 #include "memcachedlock/error.hpp"
+#include "repair_permit.hpp"
 
 namespace memcachedlock::detail {
 
@@ -52,9 +53,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
         spec_(lease_->spec().replica(rank, RestartGuard::off)),
         wait_(std::move(wait)) {}
 
-  [[nodiscard]] NextStep first_step() const override {
-    return NextStep::now_at(RoutedLock(spec_).server());
-  }
+  [[nodiscard]] NextStep first_step() const override { return NextStep::now_at(server()); }
 
   std::optional<NextStep> step(bool /*cancelled*/) override {
     const EventBuffer buffer;
@@ -62,6 +61,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
     const ProbingScope scope(spec_->cluster, CallerKind::spare);
     try {
       if (!lease_->is_held()) return give_up();
+      const RepairPermit permit(server(), wait_.wake);
+      if (!permit.is_granted()) return next_check();
       if (!is_replica_held(replica_)) {
         if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
         if (const auto next_step = acquire_->step(/*cancelled=*/false)) return next_step;
@@ -84,8 +85,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
     }
-    const RoutedLock lock = is_replica_held(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
-    return NextStep{Clock::now() + replica_check_interval, &lock.server()};
+    return next_check();
   }
 
   void abandon() noexcept override {
@@ -96,6 +96,14 @@ class MajorityLease::Repair final : public BackgroundOperation {
   void report(std::exception_ptr /*error*/) override {}
 
  private:
+  [[nodiscard]] Server& server() const {
+    if (acquire_) return acquire_->server();
+    return is_replica_held(replica_) ? replica_->routed_lock().server()
+                                     : RoutedLock(spec_).server();
+  }
+  [[nodiscard]] NextStep next_check() const {
+    return {Clock::now() + replica_check_interval, &server()};
+  }
   std::optional<NextStep> give_up() noexcept {
     abandon();
     return std::nullopt;
