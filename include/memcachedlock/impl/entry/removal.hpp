@@ -69,6 +69,9 @@ RemovalResult handle_removal(Server& server, const Key& key, const std::string& 
 
 /// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
 /// if it is long. Has no effect if another client writes first.
-void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas);
+void clean_up_record(Server& server, const Key& key, Record record, const Cas& cas);
+/// Returns the write that clean_up_record() would send, which points to `key` and `record`.
+[[nodiscard]] std::optional<Server::Write> clean_up_request(const Key& key, Record& record,
+                                                            const Cas& cas);
 
 }  // namespace memcachedlock::detail

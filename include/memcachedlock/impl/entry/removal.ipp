@@ -126,11 +126,10 @@ class EntryRemover {
   }
 
   std::optional<Release> evaluate_append(const Snapshot& snapshot) {
-    const auto [state, vacated] =
-        handle_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
+    auto [state, vacated] = handle_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
     if (state == RemovalResult::State::still_present) return std::nullopt;
 
-    if (vacated) clean_up_record(server_, key_, *vacated, snapshot.lock->cas);
+    if (vacated) clean_up_record(server_, key_, *std::move(vacated), snapshot.lock->cas);
     if (state == RemovalResult::State::removed) return Release::released;
     if (state == RemovalResult::State::unknown) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
@@ -211,19 +210,23 @@ RemovalResult handle_removal(Server& server, const Key& key, const std::string& 
   return {is_proven ? was_already_gone : unknown, std::move(current)};
 }
 
-void clean_up_record(Server& server, const Key& key, const Record& record, const Cas& cas) {
+std::optional<Server::Write> clean_up_request(const Key& key, Record& record, const Cas& cas) {
   const bool is_empty = record.entries.empty();
-  if (!is_empty && !record.needs_compaction()) return;
-  Record compacted_record = record;
-  const Server::Write write{.key = &key,
-                            .command = is_empty ? Server::Command::remove : Server::Command::cas,
-                            .record = is_empty ? nullptr : &compacted_record,
-                            .lifetime = lifetime_that_keeps_expiry(compacted_record),
-                            .cas = cas};
+  if (!is_empty && !record.needs_compaction()) return std::nullopt;
+  return Server::Write{.key = &key,
+                       .command = is_empty ? Server::Command::remove : Server::Command::cas,
+                       .record = is_empty ? nullptr : &record,
+                       .lifetime = lifetime_that_keeps_expiry(record),
+                       .cas = cas};
+}
+
+void clean_up_record(Server& server, const Key& key, Record record, const Cas& cas) {
+  const auto write = clean_up_request(key, record, cas);
+  if (!write) return;
   // compare_and_swap() is cheaper, but needs exclusive use of a connection. While all connections
   // are in use, send a request that can be batched with those of other threads instead.
-  if (server.is_busy()) return (void)server.write_and_read(write);
-  (void)server.compare_and_swap(key, write.record, write.lifetime, cas);
+  if (server.is_busy()) return (void)server.write_and_read(*write);
+  (void)server.compare_and_swap(key, write->record, write->lifetime, cas);
 }
 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
