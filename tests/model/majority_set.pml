@@ -12,6 +12,9 @@
  * With LAGGING, each client may leave out any server in its first round for a key. If the other two do not suffice, it
  * asks that server too, and waits there only if it holds no later replica.
  *
+ * With EARLY, a client's batches may take any free replicas of its current and later keys, out of order. Such a replica
+ * counts once the client reaches it. The client releases all the others before it waits.
+ *
  * Checked: each key has one holder, though FAULTS leases end early, and any server may be skipped at any time.
  * Separate runs, in which time passes only while all clients wait or work, check:
  *   LIVE   all clients acquire the set while any one server is dead
@@ -24,6 +27,7 @@
  *   ANY_KEY_ORDER     each client has its own order of the keys (LIVE)
  *   WAIT_BACKWARDS    a waiter waits when it asks an earlier server once more, and waiters may keep and renew
  *                     their replicas. These are WAIT_AGAIN and RENEW_PART, each of which passes alone. (LIVE)
+ *   KEEP_EARLY        a waiter keeps the replicas that it has taken out of order (LIVE, EARLY)
  *   DROP_GRANT        a waiter does not ask the earlier servers once more, and gives back its grant (ZONES)
  */
 #ifndef CLIENTS
@@ -114,12 +118,37 @@ inline give_back(who) {
 
 inline take(replica) { holder[replica] = i + 1; c[i].counts[replica] = true }
 
+/* A batch may reach any subset of the servers, and stop at any key. */
+inline take_early() {
+  atomic {
+    do
+    :: s < 3 * (c[i].size - c[i].keys) ->
+       if
+       :: REACHES(s % 3) && holder[FIRST(i) + s] == NOBODY -> holder[FIRST(i) + s] = i + 1
+       :: skip
+       fi;
+       s++
+    :: else -> s = 0; break
+    od
+  }
+}
+
+inline release_early() {
+  for (r : 0 .. REPLICAS - 1) {
+    if :: holder[r] == i + 1 && !c[i].counts[r] -> vacate(r) :: else -> skip fi
+  }
+  skip
+}
+
 /* The wait ends with the grant, or with the loss of an earlier key. */
 inline wait_for(replica) {
   d_step {
     if
     :: holder[replica] == NOBODY || holder[replica] == i + 1 -> take(replica)
     :: else ->
+#if defined(EARLY) && !defined(KEEP_EARLY)
+       release_early();
+#endif
        for (j : 0 .. CLIENTS - 1) { c[i].ahead = c[i].ahead + (c[j].queue == replica + 1) }
        c[i].queue = replica + 1
     fi
@@ -145,6 +174,9 @@ proctype client(byte i) {
 next_key:
 #ifdef LAGGING
   atomic { if :: !is_retry -> select (left_out : 0 .. 3) :: else -> skip fi; is_retry = true };
+#endif
+#ifdef EARLY
+  take_early();
 #endif
   do
   :: s < 3 && !MAJORITY(i, FIRST(i)) && !LOST(i) ->

@@ -209,6 +209,9 @@ expect right "majority set: different servers left out" -DLAGGING -DKEYS=1
 expect right "majority set: all get in, servers left out" -DLIVE -DLAGGING -DFAULTS=0
 expect right "majority set: zones, servers left out" -DLIVE -DZONES -DLAGGING -DKEYS=1
 expect right "majority set: one of 3 tries wins" -DNO_WAIT -DLAGGING -DKEYS=1 -DCLIENTS=3 -DFAULTS=0
+expect right "majority set: keys are taken early" -DEARLY
+expect right "majority set: all get in, keys taken early" -DLIVE -DEARLY -DFAULTS=0
+expect wrong "majority set: KEEP_EARLY" -DLIVE -DEARLY -DFAULTS=0 -DKEEP_EARLY
 for variant in IGNORE_LOSS COUNT_GIVEN_BACK; do
   expect_long wrong "majority set: $variant" -D$variant
 done

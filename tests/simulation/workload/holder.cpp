@@ -22,12 +22,15 @@ bool holds_to_the_end(const World& world, const Attempt& hold) {
 }
 
 /// A lease counts from before its request, which faults may delay. Without them, the acquire may
-/// use up a hundredth of the lease and a few round trips. A member shares the lease of its owner.
+/// use up a hundredth of the lease and a few round trips, which a server list change requires for
+/// each key of a set. A member shares the lease of its owner.
 Time end_of_timeout(const World& world, const Attempt& hold) {
   if (hold.is_soft || hold.options.owner.is_named()) return {};
   const Time timeout = hold.host->clock.true_length(hold.options.timeout);
   const bool was_prompt = world.is_calm_for(hold) && hold.has_run_throughout();
-  const Time used = timeout / 100 + 100 * world.plan.faults.latency;
+  const auto keys_in_move = world.plan.move != Move::none ? std::ssize(hold.keys) : 0;
+  const Time used =
+      timeout / 100 + std::max<long>(100, 20 * keys_in_move) * world.plan.faults.latency;
   const Time earliest = hold.may_accept_outer_lease ? hold.asked - timeout / 100 : hold.asked;
   return (was_prompt ? std::max(earliest, hold.acquired - used) : earliest) + timeout;
 }

@@ -95,6 +95,17 @@ void draw_busy_row(Plan& plan) {
   plan.longest_pause = plan.longest_work / 4;
 }
 
+/// One request has room for 256 keys. A run with many keys is short, because it is expensive.
+void draw_large_sets(Plan& plan) {
+  const bool fits = plan.has_sets && !plan.has_batches && !plan.has_crowd && !plan.has_busy_row;
+  if (!fits || !uses("large sets", 0.25)) return;
+  const Usage usage = plan.has(Usage::majority) && chance(0.6)
+                          ? Usage::majority
+                          : one_of({Usage::exclusive, Usage::readers, Usage::slots});
+  plan.keys.resize(uses("sets of several batches", 0.04) ? 400 : 4 + sim::below(37), usage);
+  plan.length = std::min<Time>(plan.length, plan.keys.size() > 40 ? 1s : 4s);
+}
+
 void draw_max_pending(Plan& plan) {
   if (plan.has_busy_row) {
     plan.max_pending = one_of({0, 0, 3, 4, 8});
@@ -219,6 +230,7 @@ Plan Plan::draw(std::optional<Weather> weather, BestEffort best_effort) {
   draw_batches(plan);
   draw_crowd(plan);
   draw_busy_row(plan);
+  draw_large_sets(plan);
   draw_max_pending(plan);
   draw_store(plan);
   draw_daily_key(plan);
