@@ -1,6 +1,6 @@
-// calls with_lock|with_zlock|soft|log COUNT: makes so many calls for run.sh to measure, and prints
-// how many packets they have sent. `calls first` prints a line while it holds its first lock.
-// MEMCACHEDLOCK_BEST_EFFORT selects the mode.
+// calls with_lock|with_zlock|soft|set|log COUNT: makes so many calls for run.sh to measure, and
+// prints how many packets they have sent. `calls first` prints a line while it holds its first
+// lock. MEMCACHEDLOCK_BEST_EFFORT selects the mode.
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
@@ -8,7 +8,9 @@
 #include <functional>
 #include <iostream>
 #include <map>
+#include <memcachedlock/lock_set.hpp>
 #include <memcachedlock/with_lock.hpp>
+#include <mutex>
 #include <string>
 
 #include "support/local_server.hpp"
@@ -67,11 +69,13 @@ int main(int argc, char** argv) {
   if (argc != 3) return 2;
   const auto key = [] { return "pages/42"; };
   const std::string log = log_of_sixteen();
+  mcl::LockSet set(client, {"a", "b", "c", "d", "e", "f", "g", "h"});
   const std::map<std::string, std::function<void()>> calls{
       {"with_lock", mcl::with_lock(client, key, [] {})},
       {"with_zlock",
        mcl::with_zlock<Conflict>(client, key, [] {}, {.on_unavailable = mcl::OnUnavailable::fail})},
       {"soft", mcl::with_zlock<Conflict>(client, key, [] {})},
+      {"set", [&] { const std::lock_guard guard(set); }},
       {"log", [&] { (void)mcl::detail::Record::parse(log).value(); }}};
   const auto& call = calls.at(argv[1]);
   for (int warm_up = 0; warm_up < 5; ++warm_up) call();

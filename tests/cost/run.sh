@@ -35,6 +35,7 @@ instructions() {
 
 check "packets of with_lock" "$(packets with_lock)" 2.2
 check "packets of with_zlock" "$(packets with_zlock)" 2.9  # with its checks, which slow calls share less
+check "packets of a set of 8 keys" "$(packets set)" 4  # with its checks
 check "system calls of with_lock" "$(system_calls with_lock)" 12.5
 check "system calls of with_zlock" "$(system_calls with_zlock)" 12.5
 check "instructions of with_lock" "$(instructions with_lock)" 44000

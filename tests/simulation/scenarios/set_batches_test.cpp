@@ -1,0 +1,347 @@
+// The batches in which a set acquires its keys, under contention and while servers fail.
+#include <deque>
+
+#include "event_loop.hpp"
+#include "set_fixture.hpp"
+#include "support/lock_once.hpp"
+
+namespace set_batches_test {
+namespace {
+
+const mcl::LockOptions majority{.majority = true};
+const mcl::LockOptions reader{.mode = mcl::Mode::shared};
+const mcl::LockOptions semaphore{.slots = 2};
+
+class SetBatches : public SetFixture {
+ protected:
+  SetBatches() { connect(client, majority); }
+
+  /// Lets three processes try to acquire a set at the same moment, and expects one winner each
+  /// time.
+  void expect_one_winner(const std::string& address, const mcl::LockOptions& options,
+                         const std::function<std::vector<std::string>(int process)>& keys_of,
+                         const std::function<bool(mcl::LockSet&)>& try_to_acquire) {
+    std::array<int, 10> winners{};
+    const sim::Time start = sim::now() + 1s;
+    std::deque<sim::Process> processes;
+    for (int process = 0; process < 3; ++process) {
+      processes.emplace_back([&, process] {
+        const mcl::MemcachedClient own(address);
+        connect(own, options);
+        mcl::LockSet set(own, keys_of(process), options);
+        for (std::size_t round = 0; round < winners.size(); ++round) {
+          sim::sleep(start + static_cast<int>(round) * 2s - sim::now());
+          if (!try_to_acquire(set)) continue;
+          ++winners[round];
+          sim::sleep(500ms);
+          EXPECT_EQ(set.release(), mcl::Release::released);
+        }
+      });
+    }
+    processes.clear();
+    for (const int count : winners) EXPECT_EQ(count, 1);
+  }
+
+  /// Returns whether `call` has sent a write for this key, or for one of its replicas.
+  bool writes_to(const std::string& key, const std::function<void()>& call) {
+    bool has_written = false;
+    for (sim::Server& server : servers) {
+      server.after_command = [&](std::string_view command, std::string_view item) {
+        has_written = has_written || (command != "gets" && item.ends_with(key));
+      };
+    }
+    call();
+    for (sim::Server& server : servers) server.after_command = nullptr;
+    return has_written;
+  }
+
+  /// Returns a client of `single` that has connected.
+  [[nodiscard]] mcl::MemcachedClient client_of_single() const {
+    mcl::MemcachedClient result(single.address(), {.observer = recorder});
+    connect(result);
+    return result;
+  }
+
+  [[nodiscard]] bool is_stored(const std::string& item) const {
+    return std::ranges::any_of(servers, [&](const sim::Server& server) {
+      return !server.get("memcachedlock:" + item).empty();
+    });
+  }
+
+  sim::Server single;
+};
+
+// Callers that cannot wait
+
+TEST_F(SetBatches, OneOfSeveralSimultaneousTryLocksWins) {
+  sim::faults.server_yield = 0.3;
+  const auto same_keys = [](int /*process*/) { return rows(10); };
+  const auto try_lock = [](mcl::LockSet& set) { return set.try_lock(); };
+  expect_one_winner(single.address(), {}, same_keys, try_lock);
+  expect_one_winner(list, {}, same_keys, try_lock);
+  expect_one_winner(list, majority, same_keys, try_lock);
+}
+
+TEST_F(SetBatches, OneOfSeveralOverlappingMajoritySetsWinsWithoutTimeToWait) {
+  sim::faults.server_yield = 0.3;
+  const auto own_first_key = [&](int process) {
+    auto keys = rows(6);
+    keys.push_back(key_at(servers.at(static_cast<std::size_t>(process)), "customer/"));
+    return keys;
+  };
+  expect_one_winner(list, majority, own_first_key, [](auto& set) { return set.try_lock(); });
+  expect_one_winner(list, majority, own_first_key, [](auto& set) { return set.try_lock_for(1ms); });
+}
+
+TEST_F(SetBatches, AnUnbatchedSetExtendsItsFirstKeysWhileItAcquiresTheOthers) {
+  sim::faults.latency = 5ms;
+  mcl::LockSet set(client, rows(100), {.timeout = 1s, .majority = true});
+  EXPECT_TRUE(set.try_lock());
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
+}
+
+// Costs that must not grow with the number of keys
+
+TEST_F(SetBatches, TheFirstSetWithALongerLeaseIsBatched) {
+  mcl::LockSet set(client_of_single(), rows(100), {.timeout = 5min});
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 12);
+}
+
+TEST_F(SetBatches, WritesGrowLinearlyBehindContendedKeys) {
+  const auto keys = rows(600);
+  bool are_held = false;
+  const sim::Process holder([&] {
+    const mcl::MemcachedClient own(single.address());
+    std::deque<mcl::Lock> locks;
+    for (std::size_t index = 0; index < keys.size(); index += 10)
+      locks.emplace_back(own, keys[index]).lock();
+    are_held = true;
+    for (std::size_t index = 0; index < locks.size(); ++index) {
+      sim::await([&] { return sim::waiters(single, keys[10 * index]) == 1; });
+      locks[index].unlock();
+    }
+  });
+  sim::await([&] { return are_held; });
+  lock_once(mcl::LockSet(client_of_single(), keys));
+  EXPECT_LE(single.counted({"cmd_set"}), 15 * std::ssize(keys));
+}
+
+TEST_F(SetBatches, OneWaitDoesNotShrinkTheNextBatchButSeveralDo) {
+  const auto batches_after_waits = [&](int wait_count, const std::string& prefix) {
+    const auto keys = rows(200, prefix);
+    std::deque<sim::Process> holders;
+    for (const std::string& key : rows(wait_count, prefix))
+      holders.push_back(hold_set(single.address(), {key}, {}, (std::ssize(holders) + 1) * 1s));
+    const std::jthread waiter([&] { lock_once(mcl::LockSet(client_of_single(), keys)); });
+    sim::sleep(wait_count * 1s - 100ms);
+
+    int batches = 0;
+    bool has_added = false;
+    single.after_command = [&](std::string_view command, std::string_view /*key*/) {
+      if (std::exchange(has_added, command == "add") && !has_added) ++batches;
+    };
+    sim::sleep(200ms);
+    single.after_command = nullptr;
+    return batches;
+  };
+  EXPECT_EQ(batches_after_waits(1, "one/"), 1);
+  EXPECT_EQ(batches_after_waits(2, "two/"), 3) << "32 keys, then 128, then the rest";
+}
+
+// The first key that must wait
+
+TEST_F(SetBatches, DoNotTouchLaterServersAfterFindingAHolder) {
+  for (const mcl::LockOptions& options : {mcl::LockOptions{}, majority}) {
+    const std::string first = key_at(servers[0], options.majority ? "a" : "b");
+    const std::string last = key_at(servers[1], "z");
+    const sim::Process holder = hold_set(list, {first}, options, 1s);
+    mcl::LockSet set(client, {first, last}, options);
+    EXPECT_FALSE(writes_to(last, [&] { EXPECT_FALSE(set.try_lock_for(100ms)); }));
+  }
+}
+
+TEST_F(SetBatches, SendNothingBehindAKeyForWhichALocalThreadWaits) {
+  const sim::Process holder = hold_set(list, {"a"}, {}, 1s);
+  const std::jthread waiter([&] { lock_once(mcl::Lock(client, "a")); });
+  sim::sleep(100ms);
+  const long before = writes();
+  EXPECT_FALSE(mcl::LockSet(client, {"a", "b", "c", "d"}).try_lock_for(10ms));
+  EXPECT_EQ(writes(), before);
+}
+
+TEST_F(SetBatches, AMajoritySetHoldsNoLaterKeyWhileItWaits) {
+  const auto keys = rows(12);
+  const sim::Process holder = hold_set(list, {keys[5]}, majority, 1s);
+  const std::jthread waiter([&] { lock_once(mcl::LockSet(client, keys, majority)); });
+  sim::sleep(100ms);
+  for (std::size_t index = 0; index < keys.size(); ++index) {
+    EXPECT_EQ(is_stored(keys[index]), index <= 5) << keys[index];
+    EXPECT_EQ(is_stored("^1^" + keys[index]), index <= 5) << keys[index];
+  }
+}
+
+TEST_F(SetBatches, AMajoritySetReentersAKeyWithoutARequest) {
+  mcl::RLock outer(client, "b", majority);
+  outer.lock();
+  mcl::LockSet set(client, {"a", "b", "c"}, majority, mcl::LockType::rlock);
+  EXPECT_FALSE(writes_to("b", [&] { set.lock(); }));
+}
+
+// Readers and semaphores
+
+TEST_F(SetBatches, AFailedSemaphoreSetHasFreedItsSlotsWhenItReturns) {
+  const std::string full = key_at(servers[0], "b");
+  // The second batch joins the last key, and the third one finds the full key.
+  const std::vector keys{key_at(servers[1], "a1"), key_at(servers[1], "a2"), full,
+                         key_at(servers[1], "c")};
+  const sim::Process first = hold_set(list, keys, semaphore, 1s);
+  const sim::Process second = hold_set(list, {full}, semaphore, 1s);
+  const std::string item = "memcachedlock:" + keys.back();
+  const std::string before = servers[1].get(item);
+
+  EXPECT_FALSE(mcl::LockSet(client, keys, semaphore).try_lock());
+  const std::string after = servers[1].get(item);
+  EXPECT_NE(after.find(" -", before.size()), std::string::npos) << after;
+}
+
+TEST_F(SetBatches, ASemaphoreSetJoinsNoKeyBehindAFullOne) {
+  const sim::Process first = hold_set(single.address(), {"a", "b", "c"}, semaphore, 1s);
+  const sim::Process second = hold_set(single.address(), {"b"}, semaphore, 1s);
+  const std::string before = single.get("memcachedlock:c");
+  EXPECT_FALSE(mcl::LockSet(client_of_single(), {"a", "b", "c"}, semaphore).try_lock_for(100ms));
+  EXPECT_EQ(single.get("memcachedlock:c"), before);
+}
+
+TEST_F(SetBatches, AReaderDoesNotJoinTheHolderOfAnotherKindOfLock) {
+  const sim::Process holder = hold_set(list, rows(4), reader, 1s);
+  mcl::LockSet set(client, rows(4), {.mode = mcl::Mode::shared, .majority = true});
+  EXPECT_THROW(set.lock(), mcl::SlotsDiffer);
+}
+
+TEST_F(SetBatches, ASmallSetJoinsKnownReadersInOneRoundTripPerKey) {
+  const std::vector keys{key_at(servers[0]), key_at(servers[1]), key_at(servers[2])};
+  const sim::Process holder = hold_set(list, keys, reader, 1s);
+  mcl::LockSet set(client, keys, reader);
+  set.lock();
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  EXPECT_EQ(round_trips_of([&] { set.lock(); }), 3);
+}
+
+TEST_F(SetBatches, AJoinWithoutAResponseIsRemoved) {
+  const sim::Process holder = hold_set(single.address(), rows(5), semaphore, 20s);
+  mcl::LockSet set(client_of_single(), rows(5), semaphore);
+  single.delay_after("append", 1'500ms);
+  EXPECT_THROW(set.lock(), mcl::Unavailable);
+  sim::sleep(5s);
+  EXPECT_TRUE(set.try_lock());
+}
+
+// Failing servers
+
+TEST_F(SetBatches, HoldNoHealthyKeyWhileAServerIsKnownToHang) {
+  const std::string healthy = key_at(servers[0], "a");
+  mcl::LockSet set(client, {healthy, key_at(servers[1], "z")});
+  servers[1].pause();
+  EXPECT_THROW(set.lock(), mcl::Unavailable);
+  const std::jthread doomed([&] { EXPECT_THROW(set.lock(), mcl::Unavailable); });
+  sim::sleep(500ms);
+  EXPECT_FALSE(is_stored(healthy));
+}
+
+TEST_F(SetBatches, DoNotTouchHealthyKeysBehindADeadServer) {
+  const std::string healthy = key_at(servers[1], "z");
+  const std::string dead = key_at(servers[0], "b");
+  mcl::LockSet set(client, {key_at(servers[2], "a"), dead, healthy});
+  servers[0].stop();
+  EXPECT_FALSE(writes_to(healthy, [&] { EXPECT_THROW(set.lock(), mcl::Unavailable); }));
+}
+
+TEST_F(SetBatches, AFailOpenSetWaitsForAHungServerOnce) {
+  const auto keys = rows(300);
+  const auto is_healthy = [&](const std::string& key) {
+    return client.server_of(key).to_string() != servers[0].address();
+  };
+  const std::string first = key_at(servers[1], "a");
+  const std::string second = key_at(servers[1], "b");
+  const sim::Process one = hold_set(list, {first}, {}, 50ms);
+  const sim::Process other = hold_set(list, {second}, {}, 100ms);
+  auto all_keys = keys;
+  all_keys.insert(all_keys.end(), {first, second});
+  mcl::LockSet set(client, all_keys, {.on_unavailable = mcl::OnUnavailable::proceed});
+  servers[0].pause();
+
+  const int round_trips = round_trips_of(
+      [&] { EXPECT_TRUE(sim::is_within(sim::time_of([&] { set.lock(); }), 1s, 1'500ms)); });
+  EXPECT_LE(round_trips, 40);
+  for (const std::string& key : keys) EXPECT_EQ(is_stored(key), is_healthy(key)) << key;
+}
+
+TEST_F(SetBatches, AMajoritySetOutlastsAShortSilenceOfAllServers) {
+  for (sim::Server& server : servers) server.pause(1'300ms);
+  mcl::LockSet set(client, rows(10), majority);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { set.lock(); }), 1'300ms, 1'400ms));
+}
+
+TEST_F(SetBatches, AMajoritySetDoesNotTimeOutOnAnOldResponse) {
+  // The first two replicas of these keys are on the first two servers.
+  const std::string first = key_at(servers[0], "a");
+  const std::string last = key_at(servers[0], "z");
+  const sim::Process holder = hold_set(list, {last}, majority, 50ms);
+  servers[2].pause();
+  mcl::LockSet set(client, {first, key_at(servers[2], "b"), last}, majority);
+  EXPECT_TRUE(set.try_lock_for(200ms));
+}
+
+TEST_F(SetBatches, AnAsynchronousMajoritySetGetsFreeKeysWhileAServerHangs) {
+  servers[0].pause();
+  mcl::LockSet set(client, rows(60), majority);
+  EXPECT_TRUE(event_loop::acquire(set, 50ms).get());
+}
+
+TEST_F(SetBatches, AMajoritySetAvoidsALaggingServerUntilAnotherOneFails) {
+  servers[0].host().lag = 50ms;
+  for (int round = 0; round < 10; ++round, sim::sleep(2s)) connect(client, majority);
+  mcl::LockSet set(client, rows(60), majority);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { set.lock(); }), 0ms, 10ms));
+  EXPECT_EQ(set.release(), mcl::Release::released);
+
+  servers[1].stop();
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { set.lock(); }), 50ms, 500ms));
+}
+
+TEST_F(SetBatches, AMajoritySetIsBatchedDuringTheRestartGuardOfOneServer) {
+  servers[0].restart();
+  for (int round = 0; round < 3; ++round, sim::sleep(2s)) connect(client, majority);
+  mcl::LockSet set(client, rows(100), majority);
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 8);
+}
+
+// Repairs
+
+TEST_F(SetBatches, TheThirdReplicasOfALargeSetNeedFewThreads) {
+  sim::faults.latency = 1ms;
+  const auto keys = rows(200);
+  const int threads_before = sim::this_host().threads_started;
+  mcl::LockSet set(client, keys, {.renew = true, .majority = true});
+  set.lock();
+  sim::sleep(800ms);
+  EXPECT_LE(sim::this_host().threads_started - threads_before, 90);
+  for (const std::string& key : keys) EXPECT_TRUE(is_stored("^2^" + key)) << key;
+}
+
+TEST_F(SetBatches, RepairsThatWaitForAHolderDoNotDelayTheOthers) {
+  const auto keys = rows(120);
+  const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
+  for (const std::string& key : std::span(keys).first(100)) {
+    for (const sim::Server& server : servers)
+      server.ask(fmt::format("set memcachedlock:^2^{} 0 0 {}\r\n{}", key, record.size(), record));
+  }
+  mcl::LockSet set(client, keys, {.renew = true, .majority = true});
+  set.lock();
+  sim::sleep(800ms);
+  for (const std::string& key : std::span(keys).last(20))
+    EXPECT_TRUE(is_stored("^2^" + key)) << key;
+}
+
+}  // namespace
+}  // namespace set_batches_test
