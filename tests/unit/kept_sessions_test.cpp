@@ -70,7 +70,7 @@ class KeptSession : public testing::Test {
   }
 
   const Certificates certificates;
-  const LocalServer memcached;
+  LocalServer memcached;
   TlsFront front{certificates, memcached.port()};
   const ServerAddress address{"127.0.0.1", static_cast<std::uint16_t>(front.port)};
   ClientOptions options =
@@ -84,6 +84,25 @@ TEST_F(KeptSession, AndTheIdleOnesNeedNoNewHandshake) {
   front.resume();
   std::this_thread::sleep_for(2s);  // The pool may grow again, and silent sessions are not awaited.
   use_two_connections();
+  EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, ToARestartedServerRepeatsACheckThatTimedOut) {
+  server->ping();
+  front.close_connections();
+  memcached.restart();
+  // The request ends between reading the clock and checking for a flush.
+  const auto interrupted_check = [&](Connection& connection) {
+    (void)connection.read_clock();
+    front.stall(Stall::response);
+    return read_probe(connection);
+  };
+  EXPECT_THROW(server->execute({}, interrupted_check, 2s), Unavailable);
+  front.resume();
+
+  memcached.ask("set memcachedlock:^epoch 0 0 19\r\nmcl-epoch1 1 300000");
+  server->ping();
+  EXPECT_EQ(server->restart_tracker().longest_lease(), 300s) << "only the check reads that item";
   EXPECT_EQ(front.accepted, 2);
 }
 

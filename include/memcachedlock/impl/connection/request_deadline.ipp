@@ -34,7 +34,7 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
     const auto deadline = now + half_timeout;
     {
       const MutexLock lock(mutex_);
-      requests_.push_back({&connection, deadline, half_timeout});
+      requests_.push_back({&connection, half_timeout, now, deadline});
       last_request_half_timeout_ = half_timeout;
       if (next_check_at_ <= deadline) return;
       // Set before the task is scheduled, because run() may be called at once.
@@ -66,8 +66,11 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
     next_check_at_ = Clock::time_point::max();
     for (Request& request : requests_) {
       if (request.is_aborted) continue;
-      if (request.deadline <= now)
-        request.deadline = now + std::exchange(request.extension_after_deadline, {});
+      if (const auto restart = request.connection->deadline_restarted_at(); restart > request.began)
+        request = {request.connection, request.half_timeout, restart,
+                   restart + request.half_timeout};
+      if (request.deadline <= now && !std::exchange(request.is_in_second_half, true))
+        request.deadline = now + request.half_timeout;
       if (request.deadline <= now) {
         request.is_aborted = true;
         request.connection->abort_request();
@@ -94,9 +97,10 @@ class RequestDeadline::WatchdogTask final : public Scheduler::Task,
  private:
   struct Request {
     Connection* connection;
+    Clock::duration half_timeout;
+    Clock::time_point began;
     Clock::time_point deadline;  // when the current half of the request's time limit expires
-    // The second half of the time limit, or zero once that half has started.
-    Clock::duration extension_after_deadline;
+    bool is_in_second_half = false;
     bool is_aborted = false;
   };
   Mutex mutex_;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <atomic>
+#include <cstdint>
 #include <string>
 
 #include "../connection/connection.hpp"
@@ -29,16 +30,15 @@ class ClockReader {
   /// Returns the estimate of the server's clock, without contacting the server.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
   /// Returns the estimate of the server's clock. First asks the server for its time if the periodic
-  /// refresh is due or this connection has never done so.
+  /// refresh is due or the connection is unchecked (see read_if_unchecked()).
   [[nodiscard]] const ServerClock& refreshed_clock(Connection& connection);
 
-  /// Reads the server's clock. When the periodic refresh is due, and after a restart, also checks
-  /// whether the server was flushed.
+  /// Reads the server's clock. Also checks whether the server was flushed, if the periodic refresh
+  /// is due or no such check has succeeded for this run of the memcached process (incarnation).
   ClockReading read(Connection& connection);
-  /// Reads the server's clock unless this connection has already done so. Only that response tells
-  /// which run of the memcached process (incarnation) the connection has reached, and every
-  /// Snapshot must record this so that restarts are detected.
-  void read_if_new_connection(Connection& connection);
+  /// Calls read() unless the connection is known to lead to an incarnation that was checked for a
+  /// flush. Every Snapshot must record its incarnation, so that restarts are detected.
+  void read_if_unchecked(Connection& connection);
 
   /// Returns true exactly once, after a reading has shown that the server has evicted items.
   [[nodiscard]] bool take_eviction_notice() noexcept {
@@ -46,10 +46,14 @@ class ClockReader {
   }
 
  private:
+  [[nodiscard]] bool is_checked(const Connection& connection) const noexcept;
+
   const std::string& prefix_;
   RestartTracker& restart_tracker_;
   SeenIncarnations& incarnations_;
   ServerClock clock_;
+  // The incarnation for which detect_flush() last succeeded, or 0.
+  std::atomic<std::uint64_t> checked_incarnation_{0};
   std::atomic<bool> has_evicted_{false};
   std::atomic<bool> was_eviction_reported_{false};
 };

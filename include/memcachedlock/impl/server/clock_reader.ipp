@@ -6,7 +6,7 @@ namespace memcachedlock::detail {
 
 const ServerClock& ClockReader::refreshed_clock(Connection& connection) {
   if (!clock_.uses_readings()) return clock_;
-  if (!connection.has_read_clock() || clock_.needs_reading(Clock::now())) read(connection);
+  if (!is_checked(connection) || clock_.needs_reading(Clock::now())) read(connection);
   return clock_;
 }
 
@@ -17,13 +17,23 @@ ClockReading ClockReader::read(Connection& connection) {
   restart_tracker_.note_reading(reading);
   if (reading.has_evicted) has_evicted_.store(true);
 
+  // Another thread's check may be in flight or may have failed. Without its result, this thread
+  // could acquire a lock that a flush has taken from its holder (PROTOCOL.md, "Rules of restarts").
   const bool is_flush_check_due = clock_.add(reading);
-  if (is_flush_check_due) detect_flush(connection, reading, prefix_, restart_tracker_);
+  if (is_flush_check_due || !is_checked(connection)) {
+    detect_flush(connection, reading, prefix_, restart_tracker_);
+    checked_incarnation_.store(reading.incarnation());
+  }
   return reading;
 }
 
-void ClockReader::read_if_new_connection(Connection& connection) {
-  if (!connection.has_read_clock() && clock_.uses_readings()) read(connection);
+void ClockReader::read_if_unchecked(Connection& connection) {
+  if (clock_.uses_readings() && !is_checked(connection)) read(connection);
+}
+
+/// A kept TLS session knows its incarnation even if the check that followed has timed out.
+bool ClockReader::is_checked(const Connection& connection) const noexcept {
+  return connection.has_read_clock() && connection.incarnation() == checked_incarnation_.load();
 }
 
 }  // namespace memcachedlock::detail

@@ -19,7 +19,7 @@ Snapshot write_and_read_marker(Server& server, Connection::Write write, std::str
   const std::string item_key = server.options().prefix + std::string(write.key);
   write.key = item_key;
   return server.execute(key, [&](Connection& connection) {
-    server.clock_reader().read_if_new_connection(connection);
+    server.clock_reader().read_if_unchecked(connection);
     return connection.write_and_read(
         incarnation == connection.incarnation() ? write : Connection::Write{.key = item_key});
   });

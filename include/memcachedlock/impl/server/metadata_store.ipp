@@ -44,7 +44,7 @@ void update_legacy_epoch(Connection& connection, const std::string& legacy_epoch
 Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
   const auto read = [&](Connection& connection) {
-    server.clock_reader().read_if_new_connection(connection);
+    server.clock_reader().read_if_unchecked(connection);
     return connection.write_and_read({.key = metadata_key}, metadata_key);
   };
   return server.execute(key, read, limit);
