@@ -184,15 +184,15 @@ TEST_F(KeptSession, ThatIsSilentDoesNotDelayAnExtension) {
   FAIL() << "no extension bypassed a silent session";
 }
 
-TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedBeforeTheNextHandshake) {
+TEST_F(KeptSession, WithAnUnfinishedHandshakeIsClosedUnlessItIsTheOldest) {
   time_out_established_session();
-  std::this_thread::sleep_for(2s);
   front.stall_handshakes_too();
-  expect_timeout();
-  std::this_thread::sleep_for(2s);
-  expect_timeout();
+  for (int handshake = 0; handshake < 3; ++handshake) {
+    std::this_thread::sleep_for(2s);
+    expect_timeout();
+  }
   // The established session stays until a handshake succeeds.
-  EXPECT_TRUE(eventually([&] { return front.accepted == 3 && front.open_connections() == 2; }));
+  EXPECT_TRUE(eventually([&] { return front.accepted == 4 && front.open_connections() == 3; }));
 }
 
 TEST_F(KeptSession, ThatHasRespondedOutlastsAnotherHandshake) {
