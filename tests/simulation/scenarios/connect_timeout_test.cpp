@@ -75,6 +75,19 @@ TEST_P(ConnectTimeout, AtAHungServerIsNotRetried) {
   EXPECT_LT(sim::time_of([&] { EXPECT_FALSE(can_lock("key", {.renew = true})); }), 1100ms);
 }
 
+TEST_P(ConnectTimeout, IsNotRetriedIfTheOpenConnectionHasHungSinceAnEarlyResponse) {
+  server.host().lag = 20ms;
+  const std::jthread busy([this] {
+    while (can_lock("busy", {.restart_guard = mcl::RestartGuard::off})) continue;
+  });
+  const std::jthread hang([this] {
+    sim::sleep(300ms);
+    server.pause();
+  });
+  sim::sleep(10ms);
+  EXPECT_LT(sim::time_of([&] { EXPECT_FALSE(can_lock("key")); }), 1100ms);
+}
+
 TEST_P(ConnectTimeout, DoesNotMakeAFailOpenLockWaitForAConnection) {
   struct Conflict {};
   const auto write = mcl::with_zlock<Conflict>(client, "key", [] {}, {.renew = true});

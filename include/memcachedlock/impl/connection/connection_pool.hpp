@@ -49,6 +49,7 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   [[nodiscard]] std::size_t size();
   /// Whether any connection, idle or in use, has completed a request.
   [[nodiscard]] bool has_open_connection();
+  [[nodiscard]] bool has_idle_connection();
 
   /// Returns why a request that has waited since `began` got no connection.
   [[nodiscard]] PoolShortage shortage_since(Clock::time_point began);

@@ -29,6 +29,11 @@ std::size_t ConnectionPool::size() {
   return connection_count_;
 }
 
+bool ConnectionPool::has_idle_connection() {
+  const MutexLock lock(mutex_);
+  return !idle_connections_.empty();
+}
+
 bool ConnectionPool::has_open_connection() {
   const MutexLock lock(mutex_);
   return connection_count_ > opening_connection_count_;

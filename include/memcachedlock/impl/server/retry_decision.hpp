@@ -16,7 +16,8 @@ struct FailedAttempt {
   bool is_slow = false;               ///< See Server::is_slow_failure().
   /// False if a slow server may merely have exceeded the shortened timeout of a background request.
   bool had_time_to_connect = true;
-  /// Whether another connection got a response during the wait.
+  /// Whether another connection got a response during the wait, or during its second half if no
+  /// connection is idle.
   bool is_server_responding = false;
 };
 
