@@ -205,6 +205,19 @@ TEST_F(Mistakes, AStandbyOrShortWaitsForAHolderInThisProcessAreSilent) {
   EXPECT_EQ(take_log(), "");
 }
 
+TEST_F(Mistakes, OnlyAWaitWithoutATimeoutWarnsOfALongJobInThisProcess) {
+  for (const auto max_wait : {2min, 0min}) {
+    const auto job =
+        mcl::with_lock(plain, "key", work_for(50s), {.renew = true, .max_wait = max_wait});
+    const std::jthread first(job);
+    sim::sleep(1s);
+    job();
+    const std::string log = take_log();
+    EXPECT_TRUE(max_wait > 0min ? log.empty() : log.find("set max_wait") != std::string::npos)
+        << log;
+  }
+}
+
 TEST_F(Mistakes, AQueueThatMovesPastALongHolderIsSilent) {
   const mcl::LockOptions options{.timeout = 1s, .renew = true, .slots = 2};
   const std::jthread long_holder(mcl::with_lock(plain, "key", work_for(20s), options));

@@ -77,7 +77,9 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
       warn_of_self_wait();
       warn_of_nested_wait(next->due);
     }
-    if (is_contended_ && next && !has_warned_)
+    // A wait with a timeout reports a deadlock by its error.
+    const bool may_wait_forever = next && !wait_.deadline;
+    if (is_contended_ && may_wait_forever && !has_warned_)
       warn_of_local_holder(routed_lock(), blocking_lock(), Clock::now() - started_at_);
   }
   return detect_fork() ? NextStep::now_at(server()) : next;

@@ -11,9 +11,10 @@ namespace memcachedlock::detail {
 /// acquisition. Must be called after observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
-/// Warns if a call has waited a whole lease for a holder in its own process, which may in turn be
-/// waiting for that call. Holders in other processes do not count, because they may run long jobs.
-/// `blocking_lock` is the replica at which the call waits, or else `lock` itself.
+/// Warns if a call without a wait timeout has waited a whole lease for a holder in its own process,
+/// which may in turn be waiting for that call. Holders in other processes do not count, because
+/// they may run long jobs. `blocking_lock` is the replica at which the call waits, or else `lock`
+/// itself.
 void warn_of_local_holder(const RoutedLock& lock, const RoutedLock& blocking_lock,
                           Clock::duration waited);
 

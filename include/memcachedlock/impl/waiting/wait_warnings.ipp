@@ -68,7 +68,8 @@ void warn_of_local_holder(const RoutedLock& lock, const RoutedLock& blocking_loc
       WarningKind::slow_holder,
       "a call has waited {} s for \"{}\", which is held by {} in this process; if that holder "
       "is waiting for this call, they are deadlocked, so release the lock before waiting, or "
-      "pass the holder's Lease instead of locking again",
+      "pass the holder's Lease instead of locking again; if it is only running a long job, set "
+      "max_wait",
       waited / std::chrono::seconds(1), lock->key.text(), *holder);
 }
 
