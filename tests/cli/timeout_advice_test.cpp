@@ -34,7 +34,17 @@ std::string follow_advice(const LocalServer& server, mcl::ClientOptions options,
 
   const auto start = message.find(" --servers ");
   const std::string arguments = message.substr(start, message.rfind('`') - start);
-  const Ended ended = Program({"sh", "-c", MEMCACHEDLOCK_PROGRAM + arguments}).wait();
+  std::string credentials;
+  if (options.tls)
+    credentials =
+        " --tls-cert " + options.tls->certificate_file + " --tls-key " + options.tls->key_file;
+  std::string command = MEMCACHEDLOCK_PROGRAM + arguments + credentials;
+  for (const auto& [placeholder, text] :
+       {std::pair<std::string, std::string>{"FULL_KEY", key}, {"FULL_SCOPE", scope}}) {
+    if (const auto at = command.find(placeholder); at != std::string::npos)
+      command.replace(at, placeholder.size(), mcl::detail::shell_quoted(text));
+  }
+  const Ended ended = Program({"sh", "-c", command}).wait();
   EXPECT_TRUE(contains(ended.output, "the-holder")) << message << '\n' << ended.errors;
   return message;
 }
@@ -62,16 +72,30 @@ TEST(TimeoutAdvice, ConnectsLikeTheClient) {
   mcl::ClientOptions options;
   options.tls = certificates.of_client();
   options.best_effort = true;
-  EXPECT_TRUE(contains(follow_advice(server, options, "key"), "--best-effort"));
+  const std::string message = follow_advice(server, options, "key");
+  EXPECT_TRUE(contains(message, "--best-effort"));
+  EXPECT_TRUE(contains(message, "needs your credentials: --tls-cert, --tls-key"));
+  EXPECT_FALSE(contains(message, options.tls->key_file));
   EXPECT_TRUE(contains(follow_advice(server, options, "other"), "--request-timeout 60000ms"));
   options.connect_timeout = 2min;
   EXPECT_TRUE(contains(follow_advice(server, options, "third"), "--request-timeout 120000ms"));
 }
 
-TEST(TimeoutAdvice, QuotesServersAndOmitsThePassword) {
-  EXPECT_EQ(
-      mcl::detail::tool_command("[::1]:11211", {.sasl_user = "me", .sasl_password = "secret"}),
-      "memcachedlock --servers '[::1]:11211' --sasl-user 'me'");
+TEST(TimeoutAdvice, IsToInspectTheFullNameWhereListingMayFail) {
+  const LocalServer server;
+  const std::string text(300, 'x');
+  // SASL requires the binary protocol.
+  EXPECT_TRUE(contains(follow_advice(server, {.protocol = mcl::Protocol::binary}, text),
+                       " inspect FULL_KEY"));
+  EXPECT_TRUE(contains(follow_advice(server, {.best_effort = true}, "key", text), "FULL_SCOPE"));
+}
+
+TEST(TimeoutAdvice, QuotesServersAndOmitsTheCredentials) {
+  const mcl::ClientOptions options{.sasl_user = "me", .sasl_password = "secret"};
+  EXPECT_EQ(mcl::detail::tool_command("[::1]:11211", options),
+            "memcachedlock --servers '[::1]:11211'");
+  EXPECT_TRUE(contains(mcl::detail::credentials_advice(options), "--sasl-user, --password-file"));
+  EXPECT_EQ(mcl::detail::credentials_advice({.tls = mcl::TlsOptions{}}), "");
 }
 
 }  // namespace

@@ -22,7 +22,8 @@ inline std::string tool_option(const std::string& name, const std::string& value
 }
 
 /// Returns the start of a shell command that runs the tool on `servers`, with the options that it
-/// needs to see the same locks as the client. The command never includes the password.
+/// needs to see the same locks as the client. It has no credentials, because services pass
+/// error messages on to their callers, so append credentials_advice() to the finished command.
 inline std::string tool_command(const std::string& servers, const ClientOptions& options) {
   const bool is_plain =
       servers.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789.,:/_-") == std::string::npos;
@@ -32,11 +33,19 @@ inline std::string tool_command(const std::string& servers, const ClientOptions&
   if (options.best_effort) command += " --best-effort";
   if (const auto& tls = options.tls) {
     command += " --tls" + tool_option("--tls-ca", tls->ca_file) +
-               tool_option("--tls-cert", tls->certificate_file) +
-               tool_option("--tls-key", tls->key_file) +
                tool_option("--tls-name", tls->server_name);
   }
-  return command + tool_option("--sasl-user", options.sasl_user);
+  return command;
+}
+
+/// Returns a suffix that names the options which tool_command() has left out, or "".
+inline std::string credentials_advice(const ClientOptions& options) {
+  std::string names =
+      options.tls && !options.tls->certificate_file.empty() ? " --tls-cert, --tls-key," : "";
+  if (!options.sasl_user.empty()) names += " --sasl-user, --password-file,";
+  return names.empty() ? names
+                       : " (the tool also needs your credentials:" + names +
+                             " or their environment variables)";
 }
 
 }  // namespace memcachedlock::detail

@@ -29,8 +29,8 @@ bool has_usable_quorum(const LockSpec& spec) {
   return usable_servers >= spec.quorum_size();
 }
 
-/// Advises `inspect` only if the key and scope can be printed unchanged, because that command
-/// would otherwise look up a different lock and call it free.
+/// Prints the key and scope only if they are unchanged, because `inspect` would otherwise look up a
+/// different lock and call it free.
 std::string find_holder_advice(const RoutedLock& lock) {
   const std::string& scope = lock->options.scope;
   const ClientOptions& options = lock->cluster->options();
@@ -38,13 +38,21 @@ std::string find_holder_advice(const RoutedLock& lock) {
   const auto network_timeout = std::max(options.connect_timeout, options.operation_timeout);
   if (network_timeout > ClientOptions().operation_timeout)
     tool += fmt::format(" --request-timeout {}ms", network_timeout.count());
-  if (lock->key.text() != lock->key.given() || excerpt(scope) != scope)
-    return fmt::format(
-        "find the holder with `{} list`, because the key or scope is shortened or escaped here",
-        tool);
+
+  if (lock->key.text() == lock->key.given() && excerpt(scope) == scope) {
+    return fmt::format("find the holder with `{}{} inspect {}{}`{}", tool,
+                       tool_option("--scope", scope),
+                       lock->key.text().starts_with('-') ? "--key=" : "",
+                       shell_quoted(lock->key.text()), credentials_advice(options));
+  }
+  // Listing needs the text protocol, and fails through a proxy.
+  const bool can_list = options.protocol == Protocol::text && !options.best_effort;
   return fmt::format(
-      "find the holder with `{}{} inspect {}{}`", tool, tool_option("--scope", scope),
-      lock->key.text().starts_with('-') ? "--key=" : "", shell_quoted(lock->key.text()));
+      "find the holder with `{} {}`{}, because the key or scope is shortened or escaped here", tool,
+      can_list        ? "list"
+      : scope.empty() ? "inspect FULL_KEY"
+                      : "--scope FULL_SCOPE inspect FULL_KEY",
+      credentials_advice(options));
 }
 
 /// A call can time out behind another thread's request to a hung server, although nobody holds the

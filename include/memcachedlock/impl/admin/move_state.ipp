@@ -204,9 +204,10 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     // are still locked on its servers.
     if (metadata->next && metadata->next->text != new_list.text()) {
       problems.push_back(fmt::format(
-          "{} is already moving to \"{}\": finish that change first ({} servers move --to {})",
+          "{} is already moving to \"{}\": finish that change first ({} servers move --to {}){}",
           view.server->name(), metadata->next->text,
-          tool_command(metadata->list.text, view.server->options()), metadata->next->text));
+          tool_command(metadata->list.text, view.server->options()), metadata->next->text,
+          credentials_advice(view.server->options())));
       continue;
     }
 
@@ -237,11 +238,12 @@ void check_revert_is_safe(const ClusterView& cluster_view, const StoredListSumma
                     return view.stores_only_list(old_list) && view.metadata()->confirmed;
                   });
   if (!is_completed_on_some_server) return;
-  throw_if_any_problem({fmt::format(
-      "the move to \"{}\" has reached its last step: finish it, and then move back "
-      "({} servers move --to {})",
-      old_list.text(), tool_command(old_list.text(), old_list.servers().front()->options()),
-      old_list.text())});
+  const ClientOptions& options = old_list.servers().front()->options();
+  throw_if_any_problem(
+      {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
+                   "({} servers move --to {}){}",
+                   old_list.text(), tool_command(old_list.text(), options), old_list.text(),
+                   credentials_advice(options))});
 }
 
 /// Checks that each server declared permanently down (--gone) is in the old list and not in the new

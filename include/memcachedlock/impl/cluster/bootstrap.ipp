@@ -174,9 +174,9 @@ std::string server_removal_advice(const Routing& list, const Server& unresponsiv
   std::erase(remaining_servers, unresponsive_server.address());
   return fmt::format(
       "; majority locks need three servers, so add a replacement to --to if fewer would remain; "
-      "if the server is permanently gone, run: {} servers move --to {} --gone {}",
+      "if the server is permanently gone, run: {} servers move --to {} --gone {}{}",
       tool_command(list.text(), unresponsive_server.options()), list_text(remaining_servers),
-      unresponsive_server.name());
+      unresponsive_server.name(), credentials_advice(unresponsive_server.options()));
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws
