@@ -190,8 +190,9 @@ class Billing {
 void create_tables(const std::string& database) {
   pqxx::connection connection(database);
   pqxx::work work(connection);
-  // CREATE INDEX blocks all charges while it waits for its table lock.
-  work.exec("SET LOCAL lock_timeout = '1s'");
+  // CREATE INDEX blocks all charges while it waits for its table lock. The timeout must exceed
+  // deadlock_timeout (1 s), after which PostgreSQL cancels an autovacuum that holds that lock.
+  work.exec("SET LOCAL lock_timeout = '3s'");
   memcachedlock::create_fence_table(work);
   work.exec(
       "CREATE TABLE IF NOT EXISTS charges (id text PRIMARY KEY, account int NOT NULL,"

@@ -123,6 +123,28 @@ TEST_F(BillingExample, OutlastsASlowStatementAndAReadOnlyConnection) {
   EXPECT_EQ(instance.charge("slow", 1, 1), 503);
 }
 
+TEST_F(BillingExample, StartsWhileAVacuumHoldsItsTable) {
+  // Like an autovacuum, this gives up its lock shortly after another statement has waited for 1 s.
+  const std::jthread vacuum([this] {
+    pqxx::connection connection(database.address());
+    pqxx::nontransaction(connection)
+        .exec(
+            "DO $$ BEGIN LOCK charges IN SHARE UPDATE EXCLUSIVE MODE;"
+            " WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM "
+            "pg_sleep(0.01); END LOOP;"
+            " PERFORM pg_sleep(1.2); END $$");
+  });
+  pqxx::connection connection(database.address());
+  EXPECT_TRUE(eventually([&] {
+    return !pqxx::nontransaction(connection)
+                .exec(
+                    "SELECT 1 FROM pg_locks WHERE relation = 'charges'::regclass"
+                    " AND mode = 'ShareUpdateExclusiveLock'")
+                .empty();
+  }));
+  EXPECT_NO_THROW(billing::create_tables(database.address()));
+}
+
 TEST_F(BillingExample, HasSettingsThatEndAQueryOnASilentConnection) {
   const LocalPgBouncer tcp_front(database, "");  // The database itself has only a Unix socket.
   pqxx::connection connection(tcp_front.address() + ' ' + billing::database_settings);
