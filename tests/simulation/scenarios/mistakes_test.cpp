@@ -177,6 +177,29 @@ TEST_F(Mistakes, AMissedUnlockAfterAnOutageIsNamedOnceTheServerRecovers) {
   EXPECT_TRUE(contains(take_log(), "an unlock() is missing"));
 }
 
+TEST_F(Mistakes, NestedGuardsAfterAnOutageWarnOncePerOutermostHold) {
+  struct Warnings final : mcl::Observer {
+    void on_event(const mcl::Event& /*event*/) override {}
+    void on_warning(mcl::WarningKind /*kind*/, std::string_view text) override {
+      count += text.find("an unlock() is missing") != std::string_view::npos ? 1 : 0;
+    }
+    int count = 0;
+  };
+  const auto warnings = std::make_shared<Warnings>();
+  mcl::ZLock<Conflict> lock(mcl::MemcachedClient(list, {.observer = warnings}), key_at(servers[0]));
+  for (int outage = 1; outage <= 3; ++outage) {
+    servers[0].stop();
+    const std::lock_guard outermost(lock);
+    servers[0].start();
+    sim::sleep(10s);
+    for (int round = 0; round < 50; ++round) {
+      const std::lock_guard middle(lock);
+      const std::lock_guard inner(lock);
+    }
+    EXPECT_EQ(warnings->count, outage);
+  }
+}
+
 TEST_F(Mistakes, AHolderThatBlocksItsOwnProcessIsNamedAfterALease) {
   for (const auto lease : {1s, 10s}) {
     for (const bool majority : {false, true}) {

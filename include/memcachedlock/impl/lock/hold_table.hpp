@@ -126,6 +126,9 @@ class HoldTable::NewHold {
   /// Returns whether several threads have ever held or tried to acquire this lock object at once.
   [[nodiscard]] bool is_used_concurrently() const noexcept { return is_used_concurrently_; }
 
+  /// Returns true only for the first reentry that calls it within one outermost hold.
+  [[nodiscard]] bool take_reentry_warning();
+
   /// Adds the hold to the table. Call it after the acquire has succeeded.
   void commit() noexcept;
   enum class CommitResult { committed, acquire_again, timed_out };

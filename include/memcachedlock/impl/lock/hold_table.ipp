@@ -23,15 +23,18 @@ constexpr const char* nested_lock_advice =
     "use an RLock for nested calls (which cannot upgrade a shared lock), and otherwise call "
     "unlock() first, even if the thread that locked it has exited";
 
+bool is_own_hold(const LockHold& hold, const ThreadToken& thread) noexcept {
+  const auto holder_thread = hold.thread.lock();
+  return holder_thread == nullptr || holder_thread == thread;
+}
+
 }  // namespace
 
 HoldTable::HoldList::iterator HoldTable::State::find(HoldList& candidates,
                                                      const ThreadToken& thread,
                                                      HoldFilter filter) const noexcept {
-  const auto own_hold = std::ranges::find_if(candidates, [&](const LockHold& hold) {
-    const auto holder_thread = hold.thread.lock();
-    return holder_thread == nullptr || holder_thread == thread;
-  });
+  const auto own_hold = std::ranges::find_if(
+      candidates, [&](const LockHold& hold) { return is_own_hold(hold, thread); });
   const bool may_use_other_threads_hold = own_hold == candidates.end() &&
                                           filter == HoldFilter::own_or_transferred &&
                                           !is_used_concurrently;
@@ -153,6 +156,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   staged_hold->thread = is_hold_thread_owned_ ? thread : nullptr;
   staged_hold->is_acquired_async = wait_mode == WaitMode::event_loop;
   staged_hold->is_exclusive = spec.capacity == exclusive;
+  staged_hold->has_warned_of_reentry = false;
   if (is_reentry_) {
     staged_hold->owner = outer_hold->owner;
     for (std::size_t index = 0; index < keys.specs.size(); ++index) {
@@ -180,6 +184,16 @@ HoldTable::NewHold::~NewHold() {
   const auto state = table_.state_.lock();
   --state->acquiring_thread_count;
   state->reusable_holds.splice(state->reusable_holds.end(), staged_hold_);
+}
+
+bool HoldTable::NewHold::take_reentry_warning() {
+  const ThreadToken thread = existing_thread_token();
+  const auto state = table_.state_.lock();
+  LockHold* outermost_hold = nullptr;
+  for (LockHold& hold : state->active_holds) {
+    if (is_own_hold(hold, thread)) outermost_hold = &hold;
+  }
+  return outermost_hold != nullptr && !std::exchange(outermost_hold->has_warned_of_reentry, true);
 }
 
 void HoldTable::NewHold::commit() noexcept { commit(*table_.state_.lock()); }

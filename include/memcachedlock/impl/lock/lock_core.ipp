@@ -40,9 +40,11 @@ namespace {
 
 /// A reentrant hold has no lock if the enclosing hold has none, so an unlock() that was missed
 /// during an outage leaves all later calls unprotected. A correctly nested call looks the same, so
-/// it is warned too. While the circuit breaker is open, the outage has its own warning.
-void warn_if_reentered_unlocked(const SharedSpec& spec, const KeyHold& key) noexcept {
-  if (key.lease || RoutedLock(spec).is_breaker_open()) return;
+/// it is warned too, but only once. While the circuit breaker is open, the outage has its own
+/// warning.
+void warn_if_reentered_unlocked(const SharedSpec& spec, HoldTable::NewHold& new_hold) {
+  if (new_hold.hold().keys[0].lease || RoutedLock(spec).is_breaker_open()) return;
+  if (!new_hold.take_reentry_warning()) return;
   RoutedLock(spec).warn(
       WarningKind::unlocked_run,
       "running without \"{}\", because an earlier lock() on this object got no lease; {}",
@@ -139,8 +141,7 @@ std::optional<RoutedLock> LockCore::acquire(AccessMode access, WaitTimeout limit
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
-    if (is_fail_open && new_hold.is_reentry())
-      warn_if_reentered_unlocked(keys->specs[0], new_hold.hold().keys[0]);
+    if (is_fail_open && new_hold.is_reentry()) warn_if_reentered_unlocked(keys->specs[0], new_hold);
 
     if (turns) {
       // After a cancellation, acquiring the keys again throws Cancelled.

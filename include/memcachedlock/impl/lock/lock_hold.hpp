@@ -73,6 +73,8 @@ struct LockHold {
   bool is_acquired_async = false;
   /// Whether the hold is exclusive, as opposed to a shared lock or one slot of a semaphore.
   bool is_exclusive = false;
+  /// Whether a reentry has been warned that this hold, the outermost one, has no lock.
+  bool has_warned_of_reentry = false;
   /// The combined lease of all keys, which lease_view() creates on first use.
   std::shared_ptr<LeaseView> multi_key_lease;
   /// The storage for the result of LockSet::lost_keys(), which returns a reference.
