@@ -90,7 +90,8 @@ TEST_F(KeptSession, AndTheIdleOnesNeedNoNewHandshake) {
 TEST_F(KeptSession, ToARestartedServerRepeatsACheckThatTimedOut) {
   server->ping();
   front.close_connections();
-  memcached.restart();
+  memcached.stop();
+  memcached.start();
   // The request ends between reading the clock and checking for a flush.
   const auto interrupted_check = [&](Connection& connection) {
     (void)connection.read_clock();
