@@ -4,14 +4,13 @@
 
 #include "memcachedlock/detail/export.hpp"
 
-#include <algorithm>
-#include <cstddef>
+#include "memcachedlock/detail/stores/postgres.hpp"
+
 #include <pqxx/pqxx>
 #include <string>
-#include <string_view>
 
 #include "memcachedlock/detail/stores/fence_table.hpp"
-#include "memcachedlock/detail/stores/postgres.hpp"
+#include "memcachedlock/detail/stores/postgres_fence.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"
@@ -20,39 +19,6 @@
 #include "memcachedlock/zlock.hpp"
 
 namespace memcachedlock {
-
-namespace detail {
-
-/// Executes the statements of a FenceTable on PostgreSQL.
-struct PostgresRows {
-  pqxx::transaction_base* work;
-
-  /// The row name is sent in hexadecimal, because the connection's encoding may be unable to
-  /// represent all of its characters.
-  static constexpr const char* row_parameter =
-      "convert_from(decode($1, 'hex'), getdatabaseencoding())";
-
-  [[nodiscard]] bool can_name_row(const std::string& key) const {
-    constexpr std::size_t longest_in_index = 2'692;
-    if (key.size() > longest_in_index) return false;
-    return std::all_of(key.begin(), key.end(), [](unsigned char c) { return c < 0x80; }) ||
-           work->exec("SELECT getdatabaseencoding() = 'UTF8'")[0][0].as<bool>();
-  }
-
-  template <class... Texts>
-  bool change(const std::string& sql, const std::string& row, const Texts&... texts) const {
-    constexpr std::string_view digits = "0123456789abcdef";
-    std::string hex;
-    for (const char c : row) {
-      const auto byte = static_cast<unsigned char>(c);
-      hex += digits[byte >> 4U];
-      hex += digits[byte & 15U];
-    }
-    return detail::exec_params(*work, sql, hex, texts...).affected_rows() > 0;
-  }
-};
-
-}  // namespace detail
 
 /// PostgreSQL's conflict errors: `could not serialize access` and `deadlock detected`.
 ///
@@ -120,7 +86,7 @@ inline constexpr const char* postgres_fence_table =
 /// @throws LeaseLost if the token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token,
                   const FenceOptions& options) {
-  detail::FenceTable(detail::PostgresRows{&work}, options).fence(key, token);
+  detail::FenceTable(detail::PostgresFenceRows{&work}, options).fence(key, token);
 }
 /// Checks a fencing token, using the default FenceOptions.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token) {
@@ -137,9 +103,12 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 /// fence() therefore never rejects a writer because of a holder of the same key in another scope.
 /// However, fence() also writes a row that all scopes of the key share, so transactions in
 /// different scopes can still block or conflict with each other.
+///
+/// A successful call takes one round trip for any number of keys, and one more if a key is not
+/// ASCII.
 /// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
-  detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);
+  detail::FenceTable(detail::PostgresFenceRows{&work}, options).fence(lease);
 }
 /// Checks all fencing tokens of a lease, using the default FenceOptions.
 inline void fence(pqxx::transaction_base& work, const Lease& lease) {
@@ -151,7 +120,7 @@ inline void fence(pqxx::transaction_base& work, const Lease& lease) {
 template <class Keys>
 void fence(pqxx::transaction_base& work, const Keys& keys, const Lease& lease,
            const FenceOptions& options = {}) {
-  detail::FenceTable(detail::PostgresRows{&work}, options).fence_some(keys, lease);
+  detail::FenceTable(detail::PostgresFenceRows{&work}, options).fence_some(keys, lease);
 }
 
 namespace detail {
@@ -172,7 +141,7 @@ inline void create_fence_table_in(StoreTag, pqxx::transaction_base& work,
 
 inline void reset_fence_in(StoreTag, pqxx::transaction_base& work, const std::string& key,
                            const FenceOptions& options) {
-  FenceTable(PostgresRows{&work}, options).reset(key);
+  FenceTable(PostgresFenceRows{&work}, options).reset(key);
 }
 
 }  // namespace detail

@@ -26,6 +26,8 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <algorithm>
+#include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -52,6 +54,21 @@ inline std::string fence_table_name(const FenceOptions& options) {
   return quoted_schema + "\".memcachedlock_fence";
 }
 
+/// Returns the SQL for the highest token in a key row that was passed without a lease. A token has
+/// 33 characters, so the part after the "+" starts at position 35. A value without a "+" is a
+/// single token from a writer without a lease.
+inline std::string token_without_lease_sql() {
+  return "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
+}
+
+/// A row that a writer with a lease writes.
+struct FenceRow {
+  std::string name;
+  std::string value;  ///< what is inserted if the row does not exist
+  std::optional<FencingToken> key_row_token =
+      {};  ///< the writer's token, unless this is a lock row
+};
+
 /// Checks and stores fencing tokens. It uses only upserts, because a SELECT in a SERIALIZABLE
 /// transaction would take a predicate lock, which conflicts with transactions that write the rows
 /// of other keys.
@@ -60,6 +77,8 @@ inline std::string fence_table_name(const FenceOptions& options) {
 /// - `change(sql, row, texts...)`, which runs a statement, and returns whether it changed a row;
 /// - `row_parameter`, the SQL placeholder for `row` (the `texts` are `$2`, `$3` and so on);
 /// - `can_name_row(key)`, which returns whether this UTF-8 string can be used as a row name.
+///
+/// If its statements cost round trips, it should also provide `store_all(table, rows)`.
 template <class Database>
 class FenceTable {
  public:
@@ -86,16 +105,24 @@ class FenceTable {
       throw_stale_token(key, token, suffix);
   }
 
-  void fence(const Lease& lease) const {
-    for (const auto& [key, token] : lease.fencing_tokens()) fence(key, token, &lease);
-  }
+  void fence(const Lease& lease) const { fence_tokens(lease.fencing_tokens(), lease); }
 
   template <class Keys>
   void fence_some(const Keys& keys, const Lease& lease) const {
-    // Write the rows in sorted order, so that concurrent transactions cannot deadlock.
-    std::set<std::string> sorted_keys;
-    for (const auto& key : keys) sorted_keys.emplace(std::string_view(key));
-    for (const std::string& key : sorted_keys) fence(key, lease.fencing_token(key), &lease);
+    std::map<std::string, FencingToken> tokens;
+    for (const auto& key : keys)
+      tokens.emplace(std::string_view(key), lease.fencing_token(std::string_view(key)));
+    fence_tokens(tokens, lease);
+  }
+
+  /// Writes the rows in the order of the token names, so that concurrent transactions cannot
+  /// deadlock.
+  void fence_tokens(const std::map<std::string, FencingToken>& tokens, const Lease& lease) const {
+    if constexpr (requires { &Database::store_all; }) {
+      if (store_in_one_statement(tokens, lease)) return;
+    }
+    // The upserts are idempotent, so after a failure this finds the key to name in the error.
+    for (const auto& [name, token] : tokens) fence(name, token, &lease);
   }
 
   void reset(const std::string& key) const {
@@ -118,6 +145,25 @@ class FenceTable {
       ". If the key is also locked in another scope or under another prefix, use fence(work, "
       "lease) in all applications, and then call reset_fence() once";
 
+  /// Returns false if a token is unusable or stale, or if the statement cannot express the call.
+  [[nodiscard]] bool store_in_one_statement(const std::map<std::string, FencingToken>& tokens,
+                                            const Lease& lease) const {
+    const std::string key_space = lease.key_space();
+    std::vector<FenceRow> rows;
+    for (const auto& [name, token] : tokens) {
+      if (!token) continue;
+      if (token == FencingToken::refused() || token == FencingToken::unsupported()) return false;
+      for (const std::string& row : row_names_for_key(name))
+        rows.push_back({row, key_row_value(token), token});
+      rows.push_back({row_name_for_lock(name, key_space), token.to_string()});
+    }
+
+    // One statement cannot write a row twice, which happens if a key is the digest of another.
+    std::set<std::string_view> names;
+    for (const FenceRow& row : rows) names.insert(row.name);
+    return rows.empty() || (names.size() == rows.size() && database_.store_all(table_, rows));
+  }
+
   /// Stores the token and returns true, unless the row has a higher one.
   [[nodiscard]] bool store_unless_stale(const std::string& row, const FencingToken& token) const {
     return database_.change(upsert_sql("excluded.token WHERE kept.token <= excluded.token"), row,
@@ -126,20 +172,20 @@ class FenceTable {
 
   /// Stores the token of a writer that passed its lease in the key's row, as `<highest token minus
   /// one>+<highest token passed without a lease>` (see the example at the top of this file).
-  /// Returns false if a writer without a lease has passed a higher token. A token has 33
-  /// characters, so the part after the "+" starts at position 35. A value without a "+" is a single
-  /// token from a writer without a lease.
+  /// Returns false if a writer without a lease has passed a higher token.
   [[nodiscard]] bool store_leased_token_in_key_row(const std::string& row,
                                                    const FencingToken& token) const {
-    const std::string token_without_lease_sql =
-        "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
+    const std::string without_lease = token_without_lease_sql();
+    return database_.change(
+        upsert_sql("CASE WHEN kept.token > $3 THEN kept.token ELSE excluded.token || " +
+                   without_lease + " END WHERE " + without_lease + " <= $3"),
+        row, key_row_value(token), token.to_string());
+  }
+
+  static std::string key_row_value(const FencingToken& token) {
     const FencingToken token_minus_one{token.epoch - (token.sequence == 0 ? 1 : 0),
                                        token.sequence - 1};
-    return database_.change(
-        upsert_sql("CASE WHEN kept.token > $3 THEN kept.token"
-                   " ELSE excluded.token || " +
-                   token_without_lease_sql + " END WHERE " + token_without_lease_sql + " <= $3"),
-        row, token_minus_one.to_string() + "+", token.to_string());
+    return token_minus_one.to_string() + "+";
   }
 
   [[nodiscard]] std::string upsert_sql(const std::string& new_token_sql) const {
