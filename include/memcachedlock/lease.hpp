@@ -26,6 +26,8 @@ class LeaseView;
 [[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
 /// Returns the suffix that names the lease's scope in a message, or "" if it has none.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string lease_scope_suffix(const Lease& lease);
+/// Returns whether the lease has a fencing token per server instead of one per key.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_majority_lease(const Lease& lease) noexcept;
 /// Logs a warning if the lease was lost, for callers that cannot throw LeaseLost.
 MEMCACHEDLOCK_EXPORT void warn_if_lost(const Lease& lease) noexcept;
 }  // namespace detail
@@ -89,6 +91,7 @@ class MEMCACHEDLOCK_EXPORT Lease {
   /// @cond
   friend const char* detail::loss_advice(const Lease& lease) noexcept;
   friend std::string detail::lease_scope_suffix(const Lease& lease);
+  friend bool detail::is_majority_lease(const Lease& lease) noexcept;
   friend void detail::warn_if_lost(const Lease& lease) noexcept;
   /// @endcond
   MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;

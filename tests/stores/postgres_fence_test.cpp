@@ -15,6 +15,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/postgres.hpp"
 #include "memcachedlock/testing.hpp"
+#include "stores/majority_subset.hpp"
 #include "support/local_postgres.hpp"
 #include "support/patient_client.hpp"
 
@@ -181,6 +182,15 @@ TEST_F(FenceStatement, RejectsTheTokensThatAreNotNumbers) {
                mcl::LeaseLost);
   EXPECT_THROW(table_in(work).fence_tokens({{"a", mcl::FencingToken::unsupported()}}, lease),
                mcl::InvalidOption);
+}
+
+TEST_F(FenceStatement, CoversEveryReplicaOfSomeKeysOfAMajoritySet) {
+  check_fence_of_majority_subset(
+      [&](const std::vector<std::string>& keys, const mcl::Lease& lease) {
+        pqxx::work work(connection);
+        mcl::fence(work, keys, lease);
+        work.commit();
+      });
 }
 
 // A deadlock would end a thread with an exception, and a missed token would lose an update.

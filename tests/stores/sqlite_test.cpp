@@ -14,6 +14,7 @@
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "stores/fence_history.hpp"
+#include "stores/majority_subset.hpp"
 #include "stores/token_column.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_server.hpp"
@@ -297,6 +298,14 @@ TEST_F(Sqlite, ALateWriterWithAMajorityIsRefused) {
     before = lock.lease();
     away->resume();
   }
+}
+
+TEST_F(Sqlite, EveryReplicaOfSomeKeysOfAMajoritySetIsFenced) {
+  const Database database(file());
+  check_fence_of_majority_subset(
+      [&](const std::vector<std::string>& keys, const mcl::Lease& lease) {
+        mcl::fence(database.get(), keys, lease);
+      });
 }
 
 TEST_F(Sqlite, AnImmediateTransactionConflictsOnlyWhenItBegins) {

@@ -109,9 +109,18 @@ class FenceTable {
 
   template <class Keys>
   void fence_some(const Keys& keys, const Lease& lease) const {
+    std::map<std::string, FencingToken> replica_tokens;
+    if (is_majority_lease(lease)) replica_tokens = lease.fencing_tokens();
+
     std::map<std::string, FencingToken> tokens;
-    for (const auto& key : keys)
-      tokens.emplace(std::string_view(key), lease.fencing_token(std::string_view(key)));
+    for (const auto& key : keys) {
+      const auto names = token_names(std::string(std::string_view(key)));
+      if (replica_tokens.contains(names.back())) {
+        for (const std::string& name : names) tokens.emplace(name, replica_tokens.at(name));
+      } else {
+        tokens.emplace(names.front(), lease.fencing_token(names.front()));
+      }
+    }
     fence_tokens(tokens, lease);
   }
 

@@ -52,6 +52,10 @@ std::string detail::lease_scope_suffix(const Lease& lease) {
   return lease.view_ ? scope_suffix(lease.view_->spec().options.scope) : std::string();
 }
 
+bool detail::is_majority_lease(const Lease& lease) noexcept {
+  return lease.view_ && lease.view_->spec().is_majority();
+}
+
 void detail::warn_if_lost(const Lease& lease) noexcept {
   if (lease.view_) lease.view_->warn_if_lost();
 }
