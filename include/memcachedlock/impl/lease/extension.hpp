@@ -14,6 +14,13 @@ class Extension final : public ServerBatches<RenewalCall> {
  public:
   Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason);
 
+  /// What the caller of extend() does once all batches have been sent. If the failure of one server
+  /// has cost a majority lock its quorum, the repair that this extension has started can replace
+  /// that server. A second Extension then succeeds, and takes the place of this one.
+  enum class Next { finish, await_repair, retry };
+  [[nodiscard]] Next next();
+  static constexpr std::chrono::milliseconds repair_poll_interval{2};
+
   /// Returns false if any key is lost or has no lease. Otherwise, throws Unavailable or ServerError
   /// if a key could not be extended, in which case its previous lease remains valid.
   [[nodiscard]] bool finish();
@@ -21,6 +28,7 @@ class Extension final : public ServerBatches<RenewalCall> {
  private:
   void send(std::span<RenewalCall> batch) noexcept override;
 
+  const Clock::time_point began_at_ = Clock::now();
   const ExtendReason reason_;
   const bool has_lease_for_every_key_;  // False if any of the leases was null.
 };

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <exception>
+#include <set>
+#include <utility>
 
 namespace memcachedlock::detail {
 
@@ -21,6 +23,11 @@ std::exception_ptr quorum_error(std::span<const RenewalCall> replicas,
   }
 } catch (const std::exception&) {
   return std::current_exception();
+}
+
+bool has_renewed_quorum(const KeyLease& lease, std::span<const RenewalCall> replicas) {
+  return std::cmp_greater_equal(std::ranges::count(replicas, true, &RenewalCall::was_renewed),
+                                lease.spec().quorum_size());
 }
 
 }  // namespace
@@ -53,16 +60,35 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   SingleLease::extend(batch);
 }
 
+Extension::Next Extension::next() {
+  using Substitute = KeyLease::Substitute;
+  std::set<const Server*> failed_servers;
+  for (const RenewalCall& call : calls()) {
+    if (call.error) failed_servers.insert(&call.replica->routed_lock().server());
+  }
+  if (failed_servers.size() != 1) return Next::finish;
+  const Server& failed = **failed_servers.begin();
+
+  std::optional<Substitute> worst;
+  for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
+    if (has_renewed_quorum(lease, replicas)) return;
+    worst = std::min(worst.value_or(Substitute::held),
+                     lease.is_held() ? lease.substitute_for(failed) : Substitute::none);
+  });
+  if (worst == Substitute::held) return Next::retry;
+
+  // The repair began with the extension, so a hung server has already used up this time.
+  const bool has_time_left = Clock::now() < began_at_ + failed.options().operation_timeout;
+  return worst == Substitute::being_acquired && has_time_left ? Next::await_repair : Next::finish;
+}
+
 bool Extension::finish() {
   bool is_any_key_lost = false;
   std::exception_ptr first_error;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
-    const auto renewed_replica_count =
-        std::ranges::count(replicas, true, &RenewalCall::was_renewed);
     const auto failed_call = std::ranges::find_if(
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
-    const bool has_quorum =
-        static_cast<std::size_t>(renewed_replica_count) >= lease.spec().quorum_size();
+    const bool has_quorum = has_renewed_quorum(lease, replicas);
     if (!has_quorum && failed_call == replicas.end()) lease.mark_lost();
     if (has_quorum) lease.renewal_policy().lengthen(replicas.front().length);
     const bool is_requested_by_application = reason_ == ExtendReason::by_caller;

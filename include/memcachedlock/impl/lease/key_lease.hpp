@@ -154,6 +154,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   /// Returns the per-server leases that an extension must renew.
   [[nodiscard]] virtual Replicas begin_extension(ExtendReason reason) = 0;
+  /// Whether the lease has a quorum without one of its servers, ordered from worst to best.
+  enum class Substitute { none, being_acquired, held };
+  [[nodiscard]] virtual Substitute substitute_for(const Server& /*failed*/) const {
+    return Substitute::none;
+  }
   /// Returns the per-server leases that a release must free. Call end_release() afterward.
   [[nodiscard]] virtual Replicas begin_release() noexcept = 0;
   /// Returns the outcome of the release for the whole key.

@@ -114,8 +114,11 @@ class AsyncBatchOperation : public BackgroundOperation {
   std::optional<NextStep> step(bool /*cancelled*/) final {
     const FailFastScope scope(requested_at_);
     if (!batches_) begin();
-    server_ = batches_->step(*server_);
+    Server& current_server = *server_;
+    server_ = batches_->step(current_server);
     if (server_ != nullptr) return first_step();
+    server_ = &current_server;
+    if (const auto due = retry_time()) return NextStep{*due, server_};
     result_ = finish();
     return std::nullopt;
   }
@@ -128,6 +131,9 @@ class AsyncBatchOperation : public BackgroundOperation {
  protected:
   /// Constructs `batches_`. Called in the first step.
   virtual void begin() = 0;
+  /// Called when all batches have been sent. Returns when to take another step instead of
+  /// finishing.
+  virtual std::optional<Clock::time_point> retry_time() { return std::nullopt; }
   virtual Result finish() = 0;
 
   LockCore& lock_;
@@ -183,7 +189,16 @@ class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
     batches_.emplace(lock_.leases(calling_thread_), lock_.keys()->first().options.timeout,
                      ExtendReason::by_caller);
   }
+  std::optional<Clock::time_point> retry_time() override {
+    const Extension::Next next = has_retried_ ? Extension::Next::finish : batches_->next();
+    if (next == Extension::Next::finish) return std::nullopt;
+    has_retried_ = next == Extension::Next::retry;
+    if (has_retried_) begin();
+    return Clock::now() + Extension::repair_poll_interval;
+  }
   bool finish() override { return batches_->finish(); }
+
+  bool has_retried_ = false;
 };
 
 }  // namespace

@@ -14,6 +14,7 @@
 
 #include <algorithm>
 #include <system_error>
+#include <thread>
 #include <utility>
 
 #include "../acquire/limits.hpp"
@@ -263,10 +264,19 @@ SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread
 
 bool LockCore::extend() {
   const ErrnoSaver errno_saver;
-  Extension extension(leases(existing_thread_token()), keys_->first().options.timeout,
-                      ExtendReason::by_caller);
+  const auto held_leases = leases(existing_thread_token());
+  const std::chrono::milliseconds length = keys_->first().options.timeout;
+  Extension extension(held_leases, length, ExtendReason::by_caller);
   extension.run();
-  return extension.finish();
+
+  Extension::Next next{};
+  while ((next = extension.next()) == Extension::Next::await_repair)
+    std::this_thread::sleep_for(Extension::repair_poll_interval);
+  if (next == Extension::Next::finish) return extension.finish();
+
+  Extension retry(held_leases, length, ExtendReason::by_caller);
+  retry.run();
+  return retry.finish();
 }
 
 bool LockCore::owns_lock() const {

@@ -37,6 +37,7 @@ class MajorityLease final : public KeyLease {
   [[nodiscard]] Clock::duration round_trip_allowance() const override;
   void start_renewal() override;
   [[nodiscard]] Replicas begin_extension(ExtendReason reason) override;
+  [[nodiscard]] Substitute substitute_for(const Server& failed) const override;
   [[nodiscard]] Replicas begin_release() noexcept override;
   [[nodiscard]] Release end_release(const ReplicaOutcomes& outcomes) noexcept override;
   void remove_async() noexcept override;

@@ -6,6 +6,7 @@
 #include <exception>
 #include <utility>
 
+#include "../acquire/limits.hpp"
 #include "../acquire/single_acquire.hpp"
 #include "../base/event_buffer.hpp"
 #include "../lease/single_lease.hpp"
@@ -265,6 +266,21 @@ Replicas MajorityLease::begin_extension(ExtendReason reason) {
   // Acquire any missing replica now, so that the next extension can succeed even if a server fails.
   if (reason == ExtendReason::by_caller) start_repairs();
   return replicas();
+}
+
+KeyLease::Substitute MajorityLease::substitute_for(const Server& failed) const {
+  Substitute worst = Substitute::held;
+  const Replicas current_replicas = replicas();
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    const RoutedLock lock(spec().replica(rank, RestartGuard::strict));
+    if (&lock.server() == &failed || is_replica_held(current_replicas[rank])) continue;
+    // A replica that was lost is not repaired at once (see needs_repair()).
+    if (current_replicas[rank] || lock.server().breaker().skips(CallerKind::spare) ||
+        restart_guard_left(lock).count() > 0)
+      return Substitute::none;
+    worst = Substitute::being_acquired;
+  }
+  return worst;
 }
 
 Replicas MajorityLease::end_and_take_replicas() noexcept {

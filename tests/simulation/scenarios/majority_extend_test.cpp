@@ -1,0 +1,97 @@
+// extend() of a majority set that is held on two servers, while servers fail.
+#include "event_loop.hpp"
+#include "set_fixture.hpp"
+
+namespace majority_extend_test {
+namespace {
+
+/// The parameter says whether an event loop extends the set.
+class MajorityExtend : public SetFixture, public testing::WithParamInterface<bool> {
+ protected:
+  MajorityExtend() { connect(client, {.majority = true}); }
+
+  /// Locks keys whose replicas are on the servers 0 and 1, with the third one missing on server 2.
+  mcl::LockSet lock_set() {
+    std::vector<std::string> keys;
+    for (const std::string& row : rows(20)) keys.push_back(key_at(servers[0], row));
+    mcl::LockSet set(client, keys, {.majority = true});
+    set.lock();
+    sim::sleep(10s);
+    return set;
+  }
+  static bool extend(mcl::LockSet& set) {
+    return GetParam() ? event_loop::extend(set).get() : set.extend();
+  }
+  static sim::Time time_to_fail(mcl::LockSet& set) {
+    return sim::time_of([&] { EXPECT_THROW((void)extend(set), mcl::Unavailable); });
+  }
+};
+
+TEST_P(MajorityExtend, WaitsForTheThirdReplicaIfOneServerIsDown) {
+  mcl::LockSet set = lock_set();
+  servers[1].stop();
+  servers[2].host().lag = 20ms;
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(extend(set)); }), 1s);
+  EXPECT_GT(set.remaining(), 29s);
+  EXPECT_EQ(recorder->count(mcl::EventKind::extended), 20);
+}
+
+TEST_P(MajorityExtend, TakesOneNetworkTimeoutIfOneServerHangs) {
+  mcl::LockSet set = lock_set();
+  servers[0].pause();
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(extend(set)); }), 1s, 1'100ms));
+  EXPECT_GT(set.remaining(), 29s);
+}
+
+TEST_P(MajorityExtend, FailsAtOnceIfBothOfItsServersAreDown) {
+  mcl::LockSet set = lock_set();
+  servers[0].stop();
+  servers[1].stop();
+  servers[2].pause(500ms);
+  EXPECT_LT(time_to_fail(set), 20ms);
+}
+
+TEST_P(MajorityExtend, FailsAtOnceIfTheThirdServerIsDownToo) {
+  mcl::LockSet set = lock_set();
+  servers[1].stop();
+  servers[2].stop();
+  EXPECT_LT(time_to_fail(set), 20ms);
+}
+
+TEST_P(MajorityExtend, TakesOneNetworkTimeoutIfTheThirdServerHangsToo) {
+  mcl::LockSet set = lock_set();
+  servers[1].pause();
+  servers[2].pause();
+  EXPECT_LT(time_to_fail(set), 1'100ms);
+}
+
+TEST_P(MajorityExtend, DoesNotCountAThirdServerThatHasJustRestarted) {
+  mcl::LockSet set = lock_set();
+  servers[2].restart();
+  for (int round = 0; round < 3; ++round, sim::sleep(2s)) connect(client, {.majority = true});
+  servers[1].stop();
+  EXPECT_LT(time_to_fail(set), 20ms);
+}
+
+TEST_P(MajorityExtend, GivesUpOnAThirdReplicaThatIsHeldByAnother) {
+  mcl::LockSet set = lock_set();
+  const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
+  servers[2].ask(fmt::format("set memcachedlock:^2^{} 0 0 {}\r\n{}", key_at(servers[0], "row/1005"),
+                             record.size(), record));
+  servers[1].stop();
+  EXPECT_TRUE(sim::is_within(time_to_fail(set), 990ms, 1'100ms));
+}
+
+TEST_P(MajorityExtend, DoesNotWaitForAReplicaThatWasRemoved) {
+  mcl::LockSet set = lock_set();
+  EXPECT_TRUE(extend(set));
+  sim::sleep(1s);
+  servers[2].ask("delete memcachedlock:^2^" + key_at(servers[0], "row/1005"));
+  servers[1].stop();
+  EXPECT_LT(time_to_fail(set), 50ms);
+}
+
+INSTANTIATE_TEST_SUITE_P(OnEventLoop, MajorityExtend, testing::Bool());
+
+}  // namespace
+}  // namespace majority_extend_test
