@@ -27,6 +27,7 @@
 #include <vector>
 
 #include "cluster.hpp"
+#include "lock_servers.hpp"
 #include "measure.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/transaction.hpp"
@@ -41,6 +42,7 @@ constexpr auto network_delay = 1ms;
 constexpr auto warm_up_time = 400ms;
 constexpr std::size_t max_hosts = 4;
 constexpr std::size_t max_keys = 100'000;
+constexpr auto majority_lease = 2s;  // The benchmark waits this long for its new servers.
 
 enum class Method { peer, guard, with_zlock };
 
@@ -52,6 +54,7 @@ struct Workload {
   unsigned read_percent = 0;
   int slots = 1;
   bool outer_transaction = false;
+  bool majority = false;
   std::size_t hosts = max_hosts;
   std::size_t threads = 4;  ///< Per host.
   std::chrono::milliseconds work_time = 2ms;
@@ -59,7 +62,7 @@ struct Workload {
   /// Returns the methods to compare with the peer.
   [[nodiscard]] std::vector<Method> methods() const {
     if (outer_transaction) return {Method::with_zlock};
-    if (slots > 1 || read_percent > 0) return {Method::guard};
+    if (slots > 1 || read_percent > 0 || majority) return {Method::guard};
     return {Method::guard, Method::with_zlock};
   }
 };
@@ -75,7 +78,14 @@ std::vector<Workload> workloads() {
        .keys_per_call = 2,
        .has_hot_key = true},
       {.name = "Multi-key: 10 of 500 keys", .keys = 500, .keys_per_call = 10},
+      {.name = "Multi-key: 10 of 100,000 keys", .keys = max_keys, .keys_per_call = 10},
       {.name = "Multi-key: 100 of 100,000 keys", .keys = max_keys, .keys_per_call = 100},
+      {.name = "Majority: 10 of 500 keys", .keys = 500, .keys_per_call = 10, .majority = true},
+      {.name = "Majority: 10 of 100,000 keys, one thread per host",
+       .keys = max_keys,
+       .keys_per_call = 10,
+       .majority = true,
+       .threads = 1},
       {.name = "Reader-writer lock: 90% reads", .read_percent = 90},
 #ifdef WITH_HIREDIS
       {.name = "Semaphore: 50 slots, 64 threads",
@@ -160,7 +170,8 @@ class Caller {
   }
 
   void work_with_guard() {
-    const mcl::LockOptions options{.slots = workload_.slots};
+    mcl::LockOptions options{.slots = workload_.slots, .majority = workload_.majority};
+    if (workload_.majority) options.timeout = majority_lease;
     if (ids_.size() == 1) {
       work_holding(mcl::Lock(client_, keys().front(), options));
     } else {
@@ -239,20 +250,23 @@ const char* name_of(Method method) {
 }
 
 /// Returns the throughput in calls per second.
-double measure(Cluster& cluster, const Workload& workload, Method method,
-               std::chrono::milliseconds time) {
+double measure(Cluster& cluster, const LockServers& lock_servers, const Workload& workload,
+               Method method, std::chrono::milliseconds time) {
   const std::string name = fmt::format("{} ({})", workload.name, name_of(method));
   const auto limited = [](std::size_t count) {
     return brief ? std::min<std::size_t>(count, 2) : count;
   };
   const Shared<Totals> totals;
   const std::string prefix = new_key();
-  Load load(cluster, {name, limited(workload.hosts), limited(workload.threads)},
-            [&](const mcl::MemcachedClient& client) {
-              const auto caller =
-                  std::make_shared<Caller>(workload, method, client, prefix, *totals);
-              return [caller] { caller->call(); };
-            });
+  Load::Options options{name, limited(workload.hosts), limited(workload.threads)};
+  if (workload.majority) {
+    options.servers = lock_servers.list();
+    options.client.restart_window = majority_lease;
+  }
+  Load load(cluster, options, [&](const mcl::MemcachedClient& client) {
+    const auto caller = std::make_shared<Caller>(workload, method, client, prefix, *totals);
+    return [caller] { caller->call(); };
+  });
   if (!brief) std::this_thread::sleep_for(warm_up_time);
 
   const auto start = Clock::now();
@@ -285,16 +299,19 @@ struct Row {
 void run_benchmark(int rounds, std::chrono::milliseconds time) {
   std::vector<Row> rows;
   for (const Workload& workload : workloads()) rows.push_back({workload});
-  Cluster cluster(max_hosts);
+  Cluster cluster(max_hosts + LockServers::count);
+  const LockServers lock_servers(cluster.network(), max_hosts + 1,
+                                 {.restart_window = majority_lease});
   cluster.network().set_delay(network_delay);
   std::vector<double> round_trips_ms;
   for (int round = 0; round < rounds; ++round) {
     for (Row& row : rows) {
       round_trips_ms.push_back(cluster.measure_round_trip().count());
-      const double peer_rate = measure(cluster, row.workload, Method::peer, time);
+      const double peer_rate = measure(cluster, lock_servers, row.workload, Method::peer, time);
       row.peer_rates.push_back(peer_rate);
       for (const Method method : row.workload.methods()) {
-        row.ratios[method].push_back(measure(cluster, row.workload, method, time) / peer_rate);
+        row.ratios[method].push_back(measure(cluster, lock_servers, row.workload, method, time) /
+                                     peer_rate);
       }
     }
   }

@@ -35,6 +35,7 @@ class LockServers {
     options.connect_timeout = options.operation_timeout = network_timeout;
     return mcl::MemcachedClient(list_, options);
   }
+  [[nodiscard]] const std::string& list() const { return list_; }
   [[nodiscard]] const std::list<Program>& programs() const { return programs_; }
 
  private:
