@@ -100,7 +100,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   get_directory_property(all_examples DIRECTORY ${examples} BUILDSYSTEM_TARGETS)
   add_dependencies(manual_tests ${all_examples})
   foreach(file IN ITEMS callbacks deadline event_loop fibers first_lock guard handler/handler keys long_work majority member monitoring/metrics
-      monitoring/warnings operations options outer_transaction postgres readers replace_add_lock restart rocksdb run_once service sqlite stampede
+      monitoring/warnings operations options orders outer_transaction postgres readers replace_add_lock restart rocksdb run_once service sqlite stampede
       transfer two_processes version_column with_lock with_rlock with_zlock write_function zlock)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
@@ -118,7 +118,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
     endif()
   endforeach()
   if(TARGET example_postgres)
-    set_tests_properties(Guide.postgres
+    set_tests_properties(Guide.orders Guide.postgres
       Guide.handler Guide.handler_without_memcached
       Guide.version_column Guide.version_column_without_memcached
       PROPERTIES RESOURCE_LOCK pg_virtualenv SKIP_RETURN_CODE 77)

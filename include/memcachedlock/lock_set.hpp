@@ -47,7 +47,7 @@ class LockRef;
 /// Up to 256 short, uncontended keys on the same server, or about 50 of the longest, are acquired
 /// in one round trip. A batch has at most 32 keys in best-effort mode and with the binary protocol.
 /// With LockOptions::majority, an acquire that is asynchronous or cannot wait takes two round trips
-/// per key. See `guide/lock-modes.md`.
+/// per key. See `guide/multi-key-locks.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
   /// The maximum number of keys in a set.
