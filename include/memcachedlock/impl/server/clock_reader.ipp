@@ -20,8 +20,9 @@ ClockReading ClockReader::read(Connection& connection) {
   // Another thread's check may be in flight or may have failed. Without its result, this thread
   // could acquire a lock that a flush has taken from its holder (PROTOCOL.md, "Rules of restarts").
   const bool is_flush_check_due = clock_.add(reading);
-  if (is_flush_check_due || !is_checked(connection)) {
-    detect_flush(connection, reading, prefix_, restart_tracker_);
+  const FlushCheck check = is_checked(connection) ? FlushCheck::periodic : FlushCheck::first;
+  if (is_flush_check_due || check == FlushCheck::first) {
+    detect_flush(connection, reading, prefix_, restart_tracker_, check);
     checked_incarnation_.store(reading.incarnation());
   }
   return reading;

@@ -23,11 +23,15 @@ inline std::optional<LegacyEpochItem> parse_legacy_epoch(const std::optional<Ite
   return legacy_item ? LegacyEpochItem::parse(legacy_item->value) : std::nullopt;
 }
 
+/// The first check of an incarnation is repeated until it succeeds, so it restarts the deadline of
+/// its request. A client on a slow link would otherwise repeat it forever.
+enum class FlushCheck { first, periodic };
+
 /// Checks whether the server was flushed, and passes its flush count to `tracker`. The same request
 /// also tells `tracker` whether a lock was granted since the last restart or flush, and the longest
 /// lease used by clients of earlier library versions.
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
-                  RestartTracker& tracker);
+                  RestartTracker& tracker, FlushCheck check);
 
 /// Sleeps briefly before a retry. During the second in which `flush_all N` takes effect, memcached
 /// drops every item that is stored.

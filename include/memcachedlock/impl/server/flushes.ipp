@@ -10,10 +10,11 @@
 namespace memcachedlock::detail {
 
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
-                  RestartTracker& tracker) {
-  // The check must not use up the time of the request that triggers it. A client on a slow link
-  // would otherwise repeat the check forever.
-  connection.restart_deadline();
+                  RestartTracker& tracker, FlushCheck check) {
+  const auto restart_deadline = [&] {
+    if (check == FlushCheck::first) connection.restart_deadline();
+  };
+  restart_deadline();
   const std::string legacy_epoch_key = Key::epoch_item(prefix);
   const std::string metadata_key = Key::server_item(prefix);
 
@@ -24,7 +25,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
       {{.key = legacy_epoch_key}, {.key = metadata_key}, {.key = marker_key}}};
   std::array<Snapshot, 3> snapshots;
   connection.write_and_read(reads, metadata_key, snapshots);
-  connection.restart_deadline();
+  restart_deadline();
 
   const Snapshot& legacy_snapshot = snapshots.front();
   const auto legacy_epoch = parse_legacy_epoch(legacy_snapshot.lock);
@@ -41,7 +42,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   std::uint64_t flushes = reading.flushes;
   if (metadata != nullptr && RestartTracker::predates_last_flush(*metadata, flushes)) {
     const auto flush_count_item = connection.write_and_read({.key = flush_count_key(prefix)}).lock;
-    connection.restart_deadline();
+    restart_deadline();
     std::string_view text = flush_count_item ? flush_count_item->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
   }
