@@ -82,6 +82,23 @@ TEST_F(SetBatches, OneOfSeveralSimultaneousTryLocksWins) {
   expect_one_winner(list, majority, same_keys, try_lock);
 }
 
+TEST_F(SetBatches, OneOfSeveralSimultaneousTryLocksGetsTheLastSlots) {
+  sim::faults.server_yield = 0.3;
+  const sim::Process holder = hold_set(list, rows(9), semaphore, 25s);
+  // A process that has just seen room on a key can join its holders without a batch.
+  const auto try_lock = [&](mcl::LockSet& set) {
+    const sim::Time start = sim::now() + 100ms;
+    if (sim::this_host().number % 3 == 0) {
+      EXPECT_TRUE(set.try_lock());
+      EXPECT_EQ(set.release(), mcl::Release::released);
+    }
+    sim::sleep(start - sim::now());
+    return set.try_lock();
+  };
+  expect_one_winner(
+      list, semaphore, [](int /*process*/) { return rows(9); }, try_lock);
+}
+
 TEST_F(SetBatches, OneOfSeveralOverlappingMajoritySetsWinsWithoutTimeToWait) {
   sim::faults.server_yield = 0.3;
   const auto own_first_key = [&](int process) {
@@ -225,6 +242,26 @@ TEST_F(SetBatches, ASmallSetJoinsKnownReadersInOneRoundTripPerKey) {
   set.lock();
   EXPECT_EQ(set.release(), mcl::Release::released);
   EXPECT_EQ(round_trips_of([&] { set.lock(); }), 3);
+}
+
+TEST_F(SetBatches, CallNoObserverBetweenFindingReadersAndJoiningThem) {
+  struct Hook final : mcl::Observer {
+    void on_event(const mcl::Event& /*event*/) override {}
+    void on_round_trip(std::string_view /*server*/, std::chrono::nanoseconds /*time*/) override {
+      if (call) std::exchange(call, nullptr)();
+    }
+    std::function<void()> call;
+  };
+  const auto hook = std::make_shared<Hook>();
+  const mcl::MemcachedClient observed(single.address(), {.observer = hook});
+  connect(observed);
+  const sim::Process holder = hold_set(single.address(), {"a", "b", "c"}, reader, 1s);
+
+  // A child that this observer forked would otherwise join with its parent's acquisition ids.
+  const std::string before = single.get("memcachedlock:c");
+  hook->call = [&] { EXPECT_NE(single.get("memcachedlock:c"), before); };
+  lock_once(mcl::LockSet(observed, {"a", "b", "c"}, reader));
+  EXPECT_FALSE(hook->call);
 }
 
 TEST_F(SetBatches, AJoinWithoutAResponseIsRemoved) {

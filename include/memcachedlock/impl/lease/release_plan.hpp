@@ -12,7 +12,8 @@ namespace memcachedlock::detail {
 /// `needs_response` on (for example to report its outcome), and the last two are contended now.
 enum class KeyUse { idle, recently_contended, needs_response, has_other_client, has_local_waiter };
 
-/// The stages run in this order. `contended` and `left_to_caller` release their keys one by one.
+/// The stages run in this order. `contended` and `left_to_caller` release their keys one by one,
+/// and so does `without_response` if its packet cannot be sent.
 enum class ReleaseStage { without_response, contended, batch, left_to_caller };
 
 struct PlannedRelease {

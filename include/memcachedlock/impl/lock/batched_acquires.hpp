@@ -36,14 +36,17 @@ class BatchedAcquires {
   /// Starts the acquire of this key unless it is in progress, together with those of the later keys
   /// that may share its requests. Returns whether prefetch() must run before its first step.
   [[nodiscard]] bool begin(std::size_t index);
-  /// Sends batches until none is left or one fails. An asynchronous acquire may block only on
-  /// `current_server`, so the result is the server of its next batch. Otherwise it is null.
+  /// Sends batches until none is left or the current key must take its step. An asynchronous
+  /// acquire may block only on `current_server`, so the result is the server of its next batch.
+  /// Otherwise it is null.
   [[nodiscard]] Server* prefetch(std::size_t index, const Server& current_server);
-  /// Ends the acquires of the keys after `index`, for which the caller is about to wait.
+  /// Ends the acquires of the keys after `index`, for which the caller is about to wait. Unless the
+  /// acquire is asynchronous, sends the requests that release their early entries, beginning at
+  /// `first_server`.
   void begin_wait(std::size_t index, Server& first_server) noexcept;
 
   void end(std::size_t index) noexcept;
-  /// Ends all acquires, so that the set can start over.
+  /// Ends all acquires in the same way, so that the set can start over.
   void reset(Server& first_server) noexcept;
   /// Releases the keys from `index` on that a batch has obtained from `target_server`. Returns
   /// another server that still has such keys, or null.

@@ -4,6 +4,7 @@
 #include <span>
 #include <utility>
 
+#include "../base/event_buffer.hpp"
 #include "../entry/prefetch.hpp"
 #include "../platform/thread_guards.hpp"
 
@@ -104,14 +105,19 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
   return requests;
 }
 
-/// Returns false if a request has failed.
+/// Returns false if a request has failed, or if all keys have chosen to send their own requests.
+/// The later keys must not overtake those requests, which decide among callers that cannot wait.
 bool BatchedAcquires::send(const std::vector<UnsentRequest>& batch) {
   std::vector<Contender*> contenders;
   for (const UnsentRequest& request : batch) {
     if (Contender* const contender = request.acquire->contender_to_prefetch(batch.size()))
       contenders.push_back(contender);
   }
+  if (contenders.empty()) return false;
+
   const NoCancellation no_cancellation;
+  // An observer may fork, and the child must not continue the batch with its parent's ids.
+  const EventBuffer event_buffer;
   // If one request gets no response, the remaining ones fail without being sent.
   const FailFastScope scope(started_at_);
   return prefetch_locks(*batch.front().server, contenders);
