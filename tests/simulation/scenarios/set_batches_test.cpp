@@ -366,6 +366,15 @@ TEST_F(SetBatches, TheThirdReplicasOfALargeSetNeedFewThreads) {
   for (const std::string& key : keys) EXPECT_TRUE(is_stored("^2^" + key)) << key;
 }
 
+TEST_F(SetBatches, TheLimitOnRepairsDelaysThemOnlyBrieflyAtDistantServers) {
+  sim::faults.latency = 25ms;
+  const auto keys = rows(600);
+  mcl::LockSet set(client, keys, {.renew = true, .majority = true});
+  set.lock();
+  sim::sleep(1'700ms);
+  for (const std::string& key : keys) EXPECT_TRUE(is_stored("^2^" + key)) << key;
+}
+
 TEST_F(SetBatches, RepairsThatWaitForAHolderDoNotDelayTheOthers) {
   const auto keys = rows(120);
   const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";

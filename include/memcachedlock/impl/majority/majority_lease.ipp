@@ -63,7 +63,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
     try {
       if (!lease_->is_held()) return give_up();
       const RepairPermit permit(server(), wait_.wake);
-      if (!permit.is_granted()) return next_check();
+      if (!permit.is_granted() && may_be_delayed()) return NextStep{*delay_end_, &server()};
+      delay_end_.reset();
       if (!is_replica_held(replica_)) {
         if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
         if (const auto next_step = acquire_->step(/*cancelled=*/false)) return next_step;
@@ -86,7 +87,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
     }
-    return next_check();
+    return NextStep{Clock::now() + replica_check_interval, &server()};
   }
 
   void abandon() noexcept override {
@@ -102,8 +103,11 @@ class MajorityLease::Repair final : public BackgroundOperation {
     return is_replica_held(replica_) ? replica_->routed_lock().server()
                                      : RoutedLock(spec_).server();
   }
-  [[nodiscard]] NextStep next_check() const {
-    return {Clock::now() + replica_check_interval, &server()};
+  /// A distant server completes few repairs per second within the limit, and a longer delay would
+  /// let the failure of another server take the lock.
+  bool may_be_delayed() {
+    if (!delay_end_) delay_end_ = Clock::now() + replica_check_interval;
+    return Clock::now() < *delay_end_;
   }
   std::optional<NextStep> give_up() noexcept {
     abandon();
@@ -117,6 +121,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   WaitContext wait_;
   std::optional<SingleAcquire> acquire_;
   std::shared_ptr<SingleLease> replica_;
+  std::optional<Clock::time_point> delay_end_;  // Set while the repair waits for a permit.
 };
 
 MajorityLease::MajorityLease(const RoutedLock& lock, Replicas replicas)
