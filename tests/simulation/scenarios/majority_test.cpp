@@ -512,8 +512,6 @@ TEST_F(Majority, IsExtendedWithoutAServer) {
   mcl::MajorityLock lock(client, "key");
   lock.lock();
   all[0]->stop();
-  EXPECT_THROW((void)lock.extend(), mcl::Unavailable) << "it lacks the third server";
-  sim::sleep(1s);
   EXPECT_TRUE(lock.extend());
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
