@@ -11,6 +11,7 @@ namespace {
 const mcl::LockOptions majority{.majority = true};
 const mcl::LockOptions reader{.mode = mcl::Mode::shared};
 const mcl::LockOptions semaphore{.slots = 2};
+constexpr const char* foreign_holder = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
 
 class SetBatches : public SetFixture {
  protected:
@@ -60,6 +61,10 @@ class SetBatches : public SetFixture {
     mcl::MemcachedClient result(single.address(), {.observer = recorder});
     connect(result);
     return result;
+  }
+
+  static void store(const sim::Server& server, const std::string& item, const std::string& value) {
+    server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", item, value.size(), value));
   }
 
   [[nodiscard]] bool is_stored(const std::string& item) const {
@@ -197,6 +202,20 @@ TEST_F(SetBatches, AMajoritySetHoldsNoLaterKeyWhileItWaits) {
   }
 }
 
+TEST_F(SetBatches, AMajoritySetHoldsNoLaterReplicaWhileItWaits) {
+  // The first replica looks unlocked, but another client gets it during the second batch.
+  const std::string key = key_at(servers[0], "a");
+  store(servers[0], key, "mcl2 0");
+  servers[1].after_command = [&](std::string_view command, std::string_view /*item*/) {
+    if (command == "add") store(servers[0], key, foreign_holder);
+  };
+  const std::jthread waiter([&] {
+    EXPECT_FALSE(mcl::LockSet(client, {key, "z"}, majority).try_lock_for(400ms));
+  });
+  sim::sleep(300ms);
+  EXPECT_FALSE(is_stored("^1^" + key));
+}
+
 TEST_F(SetBatches, AMajoritySetReentersAKeyWithoutARequest) {
   mcl::RLock outer(client, "b", majority);
   outer.lock();
@@ -242,6 +261,72 @@ TEST_F(SetBatches, ASmallSetJoinsKnownReadersInOneRoundTripPerKey) {
   set.lock();
   EXPECT_EQ(set.release(), mcl::Release::released);
   EXPECT_EQ(round_trips_of([&] { set.lock(); }), 3);
+}
+
+TEST_F(SetBatches, AReaderReadsAKeyWithManyHoldersOnce) {
+  const mcl::MemcachedClient own = client_of_single();
+  std::deque<mcl::Lock> readers;
+  for (int count = 0; count < 60; ++count) readers.emplace_back(own, "a", reader).lock();
+  int reads = 0;
+  single.after_command = [&](std::string_view command, std::string_view key) {
+    reads += command == "gets" && key.ends_with(":a") ? 1 : 0;
+  };
+  mcl::LockSet set(own, {"a", "b", "c"}, reader);
+  set.lock();
+  single.after_command = nullptr;
+  EXPECT_EQ(reads, 1);
+}
+
+TEST_F(SetBatches, AReaderReadsASharedKeyOnceWhileAllConnectionsAreBusy) {
+  const mcl::MemcachedClient own(single.address(), {.connections = 1});
+  const sim::Process holder = hold_set(single.address(), {"a"}, reader, 1s);
+  lock_once(mcl::Lock(own, "a", reader));
+  sim::sleep(100ms);
+  int reads = 0;
+  single.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "add" && key.ends_with(":other")) sim::sleep(50ms);
+    reads += command == "gets" && key.ends_with(":a") ? 1 : 0;
+  };
+  const std::jthread other([&] { lock_once(mcl::Lock(own, "other")); });
+  sim::sleep(10ms);
+  mcl::LockSet set(own, {"a", "b", "c"}, reader);
+  set.lock();
+  single.after_command = nullptr;
+  EXPECT_EQ(reads, 1);
+}
+
+TEST_F(SetBatches, AppendNothingToARecordThatNeedsItsOwnHandling) {
+  std::string long_log = "mcl2 0 +other.1:s:3600000:0:0:1:-:-@elsewhere:1:1";
+  for (int count = 0; count < 200; ++count) long_log += " -gone." + std::to_string(count);
+  const std::array<std::string, 3> records{"mcl2 0", long_log,
+                                           "mcl2 0 +other.1:s:3600000:0:0:1:-:-@elsewhere:1:1!"};
+  for (const std::string& record : records) {
+    // The set never gets past "b", so only a batch could write to "c".
+    store(single, "b", "not a lock");
+    store(single, "c", record);
+    EXPECT_THROW(lock_once(mcl::LockSet(client_of_single(), {"a", "b", "c"}, reader)),
+                 mcl::ServerError);
+    EXPECT_EQ(single.get("memcachedlock:c"), record);
+  }
+}
+
+TEST_F(SetBatches, ARollbackNotifiesTheWaiterThatGetsTheSlot) {
+  const std::string full = key_at(servers[0], "b");
+  const std::vector keys{key_at(servers[1], "a"), full, key_at(servers[1], "c")};
+  const sim::Process first = hold_set(list, keys, semaphore, 2s);
+  const sim::Process second = hold_set(list, {full}, semaphore, 2s);
+  sim::Time granted_at{};
+  const sim::Process waiter([&] {
+    mcl::Lock lock(new_client(), keys.back(), {.interval = 1s, .slots = 2});
+    sim::sleep(100ms);
+    lock.lock();
+    granted_at = sim::now();
+  });
+  servers[0].pause(700ms);
+  EXPECT_FALSE(mcl::LockSet(client, keys, semaphore).try_lock_for(10ms));
+  const sim::Time rolled_back_at = sim::now();
+  waiter.join();
+  EXPECT_LT(granted_at, rolled_back_at + 2ms);
 }
 
 TEST_F(SetBatches, CallNoObserverBetweenFindingReadersAndJoiningThem) {
@@ -313,6 +398,29 @@ TEST_F(SetBatches, AFailOpenSetWaitsForAHungServerOnce) {
   for (const std::string& key : keys) EXPECT_EQ(is_stored(key), is_healthy(key)) << key;
 }
 
+TEST_F(SetBatches, AMajoritySetPreparesNothingForAServerThatIsKnownToHang) {
+  servers[0].pause();
+  connect(client, majority);
+  const int errors = recorder->count(mcl::EventKind::unavailable);
+  servers[1].host().lag = 20ms;
+  mcl::LockSet set(client, rows(60), majority);
+  EXPECT_LT(sim::time_of([&] { set.lock(); }), 200ms);
+  EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), errors);
+}
+
+TEST_F(SetBatches, ASetContactsAServerAgainAfterAWait) {
+  const std::string last = key_at(servers[0], "z");
+  const std::string first = key_at(servers[1], "a");
+  const sim::Process holder = hold_set(list, {first}, {}, 3s);
+  mcl::LockSet set(client, {first, last});
+  const std::jthread waiter([&] { EXPECT_NO_THROW(set.lock()); });
+  // During the wait, another set times out at the server of the last key, which then recovers.
+  servers[0].pause(2'900ms);
+  sim::sleep(1'800ms);
+  EXPECT_THROW(lock_once(mcl::LockSet(client, {key_at(servers[0], "x"), key_at(servers[0], "y")})),
+               mcl::Unavailable);
+}
+
 TEST_F(SetBatches, AMajoritySetOutlastsAShortSilenceOfAllServers) {
   for (sim::Server& server : servers) server.pause(1'300ms);
   mcl::LockSet set(client, rows(10), majority);
@@ -377,10 +485,8 @@ TEST_F(SetBatches, TheLimitOnRepairsDelaysThemOnlyBrieflyAtDistantServers) {
 
 TEST_F(SetBatches, RepairsThatWaitForAHolderDoNotDelayTheOthers) {
   const auto keys = rows(120);
-  const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
   for (const std::string& key : std::span(keys).first(100)) {
-    for (const sim::Server& server : servers)
-      server.ask(fmt::format("set memcachedlock:^2^{} 0 0 {}\r\n{}", key, record.size(), record));
+    for (const sim::Server& server : servers) store(server, "^2^" + key, foreign_holder);
   }
   mcl::LockSet set(client, keys, {.renew = true, .majority = true});
   set.lock();

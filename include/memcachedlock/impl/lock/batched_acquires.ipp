@@ -22,10 +22,8 @@ bool BatchedAcquires::begin(std::size_t index) {
     const std::size_t count = must_acquire_alone(index) ? 1 : take_window(index);
     for (std::size_t offset = 0; offset < count; ++offset) begin_one(index + offset);
 
-    // A hung server must cost only one timeout between two waits. Majority locks rely on the
-    // circuit breaker for that, and may need a server that has recovered meanwhile.
-    if (std::exchange(starts_new_series_, false) || keys_.specs[index]->is_majority())
-      started_at_ = states_[index].acquire->started();
+    // A hung server must cost only one timeout between two waits.
+    if (std::exchange(starts_new_series_, false)) started_at_ = states_[index].acquire->started();
     if (count == 1) return false;
   }
   return states_[index].acquire->prepare_prefetch().kind == PrefetchState::Kind::unsent;
@@ -98,9 +96,8 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
     if (kind != unsent) continue;
 
     Server& server = acquire->server();
-    const bool needs_this_server = is_failure_final && !options.majority;
     requests.push_back(
-        {index, &server, needs_this_server && server.health().has_shared_failure(), acquire});
+        {index, &server, is_failure_final && server.health().has_shared_failure(), acquire});
   }
   return requests;
 }
