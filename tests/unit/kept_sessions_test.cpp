@@ -8,6 +8,7 @@
 #include "net/cork.hpp"
 #include "server/server.hpp"
 #include "support/child.hpp"
+#include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 #include "support/sasl_server.hpp"
@@ -105,6 +106,32 @@ TEST_F(KeptSession, ToARestartedServerRepeatsACheckThatTimedOut) {
   server->ping();
   EXPECT_EQ(server->restart_tracker().longest_lease(), 300s) << "only the check reads that item";
   EXPECT_EQ(front.accepted, 2);
+}
+
+TEST_F(KeptSession, OnASlowLinkHasTimeToRepeatTheFirstCheck) {
+  FaultProxy link(memcached.port());
+  TlsFront slow_front(certificates, parse_servers(link.address()).front().port);
+  Server distant({"127.0.0.1", static_cast<std::uint16_t>(slow_front.port)}, options);
+  const auto interrupted_check = [&](Connection& connection) {
+    (void)connection.read_clock();
+    slow_front.stall(Stall::response);
+    return read_probe(connection);
+  };
+  EXPECT_THROW(distant.execute({}, interrupted_check, 2s), Unavailable);
+  slow_front.resume();
+
+  // Continuing the session and reading the clock take three round trips, or 2.25 network timeouts.
+  options.connect_timeout = options.operation_timeout = 1s;
+  std::this_thread::sleep_for(200ms);
+  link.arm({.fault = FaultProxy::Fault::delay_reply, .pause = 750ms});
+  EXPECT_TRUE(eventually([&] {
+    try {
+      distant.ping();
+      return true;
+    } catch (const Unavailable&) {
+      return false;
+    }
+  }));
 }
 
 TEST_F(KeptSession, OfTheRestartWatchLeavesTheHolderItsOtherConnections) {

@@ -12,6 +12,9 @@ const ServerClock& ClockReader::refreshed_clock(Connection& connection) {
 
 ClockReading ClockReader::read(Connection& connection) {
   const bool is_new_connection = !connection.has_read_clock();
+  // Continuing a session whose first check has failed takes a round trip, which must not keep the
+  // repeated check from starting.
+  if (!is_new_connection && !is_checked(connection)) connection.restart_deadline();
   const ClockReading reading = connection.read_clock();
   if (is_new_connection) incarnations_.note({connection.peer(), reading.incarnation()});
   restart_tracker_.note_reading(reading);
