@@ -209,6 +209,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// whichever is longer. Call it between the steps of work that may outlast the lease, or set
   /// LockOptions::renew to renew automatically. It returns false if the lock has been lost, or if
   /// the acquisition continued without the lock (OnUnavailable::proceed).
+  ///
+  /// If one of the two servers of a majority lock has failed, the call waits for up to one network
+  /// timeout to acquire the lock on the third server.
   /// @throws Unavailable if the server does not respond. The previous lease remains in effect.
   /// @throws std::system_error if the thread does not hold the lock.
   [[nodiscard]] bool extend();

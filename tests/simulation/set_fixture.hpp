@@ -40,6 +40,13 @@ class SetFixture : public ThreeServers {
     return holder;
   }
 
+  static constexpr const char* foreign_holder =
+      "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
+
+  static void store(const sim::Server& server, const std::string& item, const std::string& value) {
+    server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", item, value.size(), value));
+  }
+
   [[nodiscard]] int round_trips_of(const std::function<void()>& call) const {
     const int before = recorder->round_trips();
     call();

@@ -65,6 +65,15 @@ TEST_P(MajorityExtend, TakesOneNetworkTimeoutIfTheThirdServerHangsToo) {
   EXPECT_LT(time_to_fail(set), 1'100ms);
 }
 
+TEST_P(MajorityExtend, LeavesHalfOfAShortLeaseIfTheThirdServerHangs) {
+  mcl::LockSet set = lock_set();
+  sim::sleep(set.remaining() - 900ms);
+  servers[1].stop();
+  servers[2].pause();
+  EXPECT_LT(time_to_fail(set), 500ms);
+  EXPECT_TRUE(set.owns_lock());
+}
+
 TEST_P(MajorityExtend, DoesNotCountAThirdServerThatHasJustRestarted) {
   mcl::LockSet set = lock_set();
   servers[2].restart();
@@ -75,9 +84,7 @@ TEST_P(MajorityExtend, DoesNotCountAThirdServerThatHasJustRestarted) {
 
 TEST_P(MajorityExtend, GivesUpOnAThirdReplicaThatIsHeldByAnother) {
   mcl::LockSet set = lock_set();
-  const std::string record = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
-  servers[2].ask(fmt::format("set memcachedlock:^2^{} 0 0 {}\r\n{}", key_at(servers[0], "row/1005"),
-                             record.size(), record));
+  store(servers[2], "^2^" + key_at(servers[0], "row/1005"), foreign_holder);
   servers[1].stop();
   EXPECT_TRUE(sim::is_within(time_to_fail(set), 990ms, 1'100ms));
 }
@@ -89,6 +96,24 @@ TEST_P(MajorityExtend, DoesNotWaitForAReplicaThatWasRemoved) {
   servers[2].ask("delete memcachedlock:^2^" + key_at(servers[0], "row/1005"));
   servers[1].stop();
   EXPECT_LT(time_to_fail(set), 50ms);
+}
+
+using MajorityExtendAtExit = SetFixture;
+
+TEST_F(MajorityExtendAtExit, DoesNotWaitForTheThirdReplica) {
+  const std::string key = key_at(servers[0]);
+  sim::Time exit_began{};
+  sim::Process([&] {
+    mcl::LockSet set(new_client(), {key}, {.majority = true});
+    set.lock();
+    store(servers[2], "^2^" + key, foreign_holder);
+    servers[1].stop();
+    const event_loop::Extend pending = event_loop::extend(set);
+    sim::sleep(100ms);
+    exit_began = sim::now();
+    sim::this_process::exit();
+  }).join();
+  EXPECT_LT(sim::now() - exit_began, 100ms);
 }
 
 INSTANTIATE_TEST_SUITE_P(OnEventLoop, MajorityExtend, testing::Bool());

@@ -11,7 +11,6 @@ namespace {
 const mcl::LockOptions majority{.majority = true};
 const mcl::LockOptions reader{.mode = mcl::Mode::shared};
 const mcl::LockOptions semaphore{.slots = 2};
-constexpr const char* foreign_holder = "mcl2 0 +other.1:x:3600000:0:0:1:-:-@elsewhere:1:1!";
 
 class SetBatches : public SetFixture {
  protected:
@@ -61,10 +60,6 @@ class SetBatches : public SetFixture {
     mcl::MemcachedClient result(single.address(), {.observer = recorder});
     connect(result);
     return result;
-  }
-
-  static void store(const sim::Server& server, const std::string& item, const std::string& value) {
-    server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", item, value.size(), value));
   }
 
   [[nodiscard]] bool is_stored(const std::string& item) const {

@@ -69,17 +69,19 @@ Extension::Next Extension::next() {
   if (failed_servers.size() != 1) return Next::finish;
   const Server& failed = **failed_servers.begin();
 
+  // The repair began with the extension, so a hung server has already used up the time limit. The
+  // wait takes at most half of a lease, so that the caller can still act on an error.
   std::optional<Substitute> worst;
+  std::chrono::milliseconds time_limit = failed.options().operation_timeout;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
     if (has_renewed_quorum(lease, replicas)) return;
-    worst = std::min(worst.value_or(Substitute::held),
-                     lease.is_held() ? lease.substitute_for(failed) : Substitute::none);
+    worst = std::min(worst.value_or(Substitute::held), lease.substitute_for(failed));
+    time_limit = std::min(time_limit, lease.remaining());
   });
   if (worst == Substitute::held) return Next::retry;
-
-  // The repair began with the extension, so a hung server has already used up this time.
-  const bool has_time_left = Clock::now() < began_at_ + failed.options().operation_timeout;
-  return worst == Substitute::being_acquired && has_time_left ? Next::await_repair : Next::finish;
+  const bool may_wait =
+      worst == Substitute::being_acquired && Clock::now() < began_at_ + time_limit;
+  return may_wait ? Next::await_repair : Next::finish;
 }
 
 bool Extension::finish() {

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstddef>
 #include <map>
 #include <memory>
@@ -62,6 +63,9 @@ class MajorityLease final : public KeyLease {
   // Passed from begin_release() to end_release(). It needs no mutex, because a lease is released
   // only once.
   bool was_held_at_release_ = false;
+  // Whether the current repair of a replica has had to retry, so that extend() does not wait for
+  // it.
+  std::array<std::atomic<bool>, max_replicas> has_repair_failed_{};
   mutable Mutex mutex_{Mutex::majority};
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
   // The latest time that valid_until() has ever returned.

@@ -6,7 +6,6 @@
 #include <exception>
 #include <utility>
 
-#include "../acquire/limits.hpp"
 #include "../acquire/single_acquire.hpp"
 #include "../base/event_buffer.hpp"
 #include "../lease/single_lease.hpp"
@@ -87,6 +86,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
     }
+    lease_->has_repair_failed_[rank_] = true;
     return NextStep{Clock::now() + replica_check_interval, &server()};
   }
 
@@ -241,6 +241,7 @@ void MajorityLease::start_repairs() {
           is_replica_held(replicas_[rank]))
         continue;
       repair_drivers_[rank] = driver;
+      has_repair_failed_[rank] = false;
     }
     driver->start();
   }
@@ -274,18 +275,18 @@ Replicas MajorityLease::begin_extension(ExtendReason reason) {
 }
 
 KeyLease::Substitute MajorityLease::substitute_for(const Server& failed) const {
-  Substitute worst = Substitute::held;
-  const Replicas current_replicas = replicas();
+  const MutexLock lock(mutex_);
+  std::size_t held_count = 0;
+  std::size_t repair_count = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    const RoutedLock lock(spec().replica(rank, RestartGuard::strict));
-    if (&lock.server() == &failed || is_replica_held(current_replicas[rank])) continue;
-    // A replica that was lost is not repaired at once (see needs_repair()).
-    if (current_replicas[rank] || lock.server().breaker().skips(CallerKind::spare) ||
-        restart_guard_left(lock).count() > 0)
-      return Substitute::none;
-    worst = Substitute::being_acquired;
+    if (is_replica_held(replicas_[rank])) {
+      if (&replicas_[rank]->routed_lock().server() != &failed) ++held_count;
+    } else if (!repair_drivers_[rank].expired() && !has_repair_failed_[rank]) {
+      ++repair_count;
+    }
   }
-  return worst;
+  if (held_count >= spec().quorum_size()) return Substitute::held;
+  return repair_count > 0 ? Substitute::being_acquired : Substitute::none;
 }
 
 Replicas MajorityLease::end_and_take_replicas() noexcept {
