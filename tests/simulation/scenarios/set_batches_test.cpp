@@ -124,6 +124,20 @@ TEST_F(SetBatches, TheFirstSetWithALongerLeaseIsBatched) {
   EXPECT_LE(round_trips_of([&] { set.lock(); }), 12);
 }
 
+TEST_F(SetBatches, ABestEffortSetIsBatchedAlthoughItReadsNoMetadata) {
+  const mcl::MemcachedClient own(single.address(), {.observer = recorder, .best_effort = true});
+  connect(own);
+  mcl::LockSet set(own, rows(100));
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 4);
+}
+
+TEST_F(SetBatches, TakingTheLastSlotOfAKeyDoesNotEndTheBatches) {
+  const sim::Process holder = hold_set(list, rows(60), semaphore, 1s);
+  mcl::LockSet set(client, rows(60), semaphore);
+  // A server whose turn comes after a full key would otherwise get only the keys before that key.
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 6);
+}
+
 TEST_F(SetBatches, WritesGrowLinearlyBehindContendedKeys) {
   const auto keys = rows(600);
   bool are_held = false;
@@ -195,6 +209,14 @@ TEST_F(SetBatches, AMajoritySetHoldsNoLaterKeyWhileItWaits) {
     EXPECT_EQ(is_stored(keys[index]), index <= 5) << keys[index];
     EXPECT_EQ(is_stored("^1^" + keys[index]), index <= 5) << keys[index];
   }
+}
+
+TEST_F(SetBatches, AnAsynchronousMajoritySetRequestsNoKeyEarly) {
+  const std::string first = key_at(servers[0], "a");
+  const std::string last = key_at(servers[0], "z");
+  const sim::Process holder = hold_set(list, {first}, majority, 1s);
+  mcl::LockSet set(client, {first, last}, majority);
+  EXPECT_FALSE(writes_to(last, [&] { EXPECT_FALSE(event_loop::acquire(set, 100ms).get()); }));
 }
 
 TEST_F(SetBatches, AMajoritySetHoldsNoLaterReplicaWhileItWaits) {
@@ -305,6 +327,15 @@ TEST_F(SetBatches, AppendNothingToARecordThatNeedsItsOwnHandling) {
   }
 }
 
+TEST_F(SetBatches, JoinNoReadersAtAServerThatMayHaveRestarted) {
+  const mcl::MemcachedClient own = client_of_single();
+  const sim::Process holder = hold_set(single.address(), {"a", "b", "c"}, reader, 1s);
+  const std::string before = single.get("memcachedlock:c");
+  single.ask("delete memcachedlock:^server");
+  EXPECT_FALSE(mcl::LockSet(own, {"a", "b", "c"}, reader).try_lock_for(10ms));
+  EXPECT_EQ(single.get("memcachedlock:c"), before);
+}
+
 TEST_F(SetBatches, ARollbackNotifiesTheWaiterThatGetsTheSlot) {
   const std::string full = key_at(servers[0], "b");
   const std::vector keys{key_at(servers[1], "a"), full, key_at(servers[1], "c")};
@@ -371,6 +402,30 @@ TEST_F(SetBatches, DoNotTouchHealthyKeysBehindADeadServer) {
   mcl::LockSet set(client, {key_at(servers[2], "a"), dead, healthy});
   servers[0].stop();
   EXPECT_FALSE(writes_to(healthy, [&] { EXPECT_THROW(set.lock(), mcl::Unavailable); }));
+}
+
+TEST_F(SetBatches, DoNotTouchKeysBehindOneThatHasFailedEarly) {
+  const std::string last = key_at(servers[1], "z");
+  mcl::LockSet set(
+      client, {key_at(servers[2], "a"), key_at(servers[1], "b"), key_at(servers[0], "c"), last});
+  servers[0].pause();
+  EXPECT_THROW(set.lock(), mcl::Unavailable);
+  EXPECT_FALSE(writes_to(last, [&] { EXPECT_THROW(set.lock(), mcl::Unavailable); }));
+}
+
+TEST_F(SetBatches, AsynchronousSetsWaitForAHungServerInItsOwnThreads) {
+  servers[1].pause();
+  std::deque<mcl::LockSet> sets;
+  std::deque<event_loop::Acquire> pending;
+  // There are more sets than a pool has threads.
+  for (const std::string& row : rows(400)) {
+    const std::vector keys{key_at(servers[0], "a" + row), key_at(servers[1], "z" + row)};
+    pending.emplace_back(sets.emplace_back(client, keys), event_loop::Limit());
+  }
+  sim::sleep(100ms);
+  mcl::Lock healthy(client, key_at(servers[0]));
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(event_loop::acquire(healthy).get()); }), 10ms);
+  for (event_loop::Acquire& each : pending) EXPECT_THROW(each.get(), mcl::Unavailable);
 }
 
 TEST_F(SetBatches, AFailOpenSetWaitsForAHungServerOnce) {
