@@ -138,6 +138,20 @@ TEST_F(SetBatches, TakingTheLastSlotOfAKeyDoesNotEndTheBatches) {
   EXPECT_LE(round_trips_of([&] { set.lock(); }), 6);
 }
 
+TEST_F(SetBatches, AClosedRestartGuardIsCheckedOncePerBatch) {
+  for (sim::Server& server : servers) server.restart();
+  const mcl::LockOptions strict{.restart_guard = mcl::RestartGuard::strict};
+  for (const mcl::LockOptions& options : {strict, majority}) {
+    const auto round_trips_to_give_up = [&](int key_count) {
+      mcl::LockSet set(mcl::MemcachedClient(list, {.observer = recorder}), rows(key_count),
+                       options);
+      return round_trips_of([&] { EXPECT_FALSE(set.try_lock_for(50ms)); });
+    };
+    const int for_few_keys = round_trips_to_give_up(10);
+    EXPECT_LE(round_trips_to_give_up(300), for_few_keys + 20);
+  }
+}
+
 TEST_F(SetBatches, WritesGrowLinearlyBehindContendedKeys) {
   const auto keys = rows(600);
   bool are_held = false;
