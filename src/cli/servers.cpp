@@ -88,7 +88,7 @@ std::string summarize_servers(const std::vector<ServerState>& states,
     const std::string old_list = lists[0].substr(0, separator_pos);
     const std::string new_list = lists[0].substr(separator_pos + 3);
     return fmt::format(
-        "moving from {0} to {1}; complete the change with {2} servers move --to {1}{4}{3}",
+        "moving from {0} to {1}; complete the change with {2} servers move --to {1}{3}{4}",
         old_list, new_list, detail::tool_command(old_list, options),
         gone_servers_advice(states, new_list), detail::credentials_advice(options));
   }
