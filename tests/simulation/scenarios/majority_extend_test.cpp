@@ -104,7 +104,8 @@ TEST_F(MajorityExtendAtExit, DoesNotWaitForTheThirdReplica) {
   const std::string key = key_at(servers[0]);
   sim::Time exit_began{};
   sim::Process([&] {
-    mcl::LockSet set(new_client(), {key}, {.majority = true});
+    // The second key makes the extension wait in the same thread pool as the repair of the first.
+    mcl::LockSet set(new_client(), {key, key_at(servers[2], "z")}, {.majority = true});
     set.lock();
     store(servers[2], "^2^" + key, foreign_holder);
     servers[1].stop();

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <chrono>
+#include <optional>
 
 #include "server_batches.hpp"
 
@@ -14,12 +15,10 @@ class Extension final : public ServerBatches<RenewalCall> {
  public:
   Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason);
 
-  /// What the caller of extend() does once all batches have been sent. If the failure of one server
-  /// has cost a majority lock its quorum, the repair that this extension has started can replace
-  /// that server. A second Extension then succeeds, and takes the place of this one.
-  enum class Next { finish, await_repair, retry };
-  [[nodiscard]] Next next();
-  static constexpr std::chrono::milliseconds repair_poll_interval{2};
+  /// Returns when to call run() or step() again, or nothing if it is time to call finish(). If the
+  /// failure of one server has cost a majority lock its quorum, this waits for the repair that the
+  /// extension has started, and then repeats all requests once. REQUIRES: all batches were sent.
+  [[nodiscard]] std::optional<Clock::time_point> schedule_retry();
 
   /// Returns false if any key is lost or has no lease. Otherwise, throws Unavailable or ServerError
   /// if a key could not be extended, in which case its previous lease remains valid.
@@ -29,8 +28,10 @@ class Extension final : public ServerBatches<RenewalCall> {
   void send(std::span<RenewalCall> batch) noexcept override;
 
   const Clock::time_point began_at_ = Clock::now();
+  const std::chrono::milliseconds length_;
   const ExtendReason reason_;
   const bool has_lease_for_every_key_;  // False if any of the leases was null.
+  bool has_retried_ = false;
 };
 
 /// Returns when to extend `lease` next: after half of its remaining time. An acquire uses this to

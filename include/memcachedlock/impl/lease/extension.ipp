@@ -34,6 +34,7 @@ bool has_renewed_quorum(const KeyLease& lease, std::span<const RenewalCall> repl
 
 Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason)
     : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
+      length_(length),
       reason_(reason),
       has_lease_for_every_key_(std::ranges::find(leases, nullptr) == leases.end()) {
   for (RenewalCall& call : calls()) call.length = length;
@@ -60,13 +61,13 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   SingleLease::extend(batch);
 }
 
-Extension::Next Extension::next() {
+std::optional<Clock::time_point> Extension::schedule_retry() {
   using Substitute = KeyLease::Substitute;
   std::set<const Server*> failed_servers;
   for (const RenewalCall& call : calls()) {
     if (call.error) failed_servers.insert(&call.replica->routed_lock().server());
   }
-  if (failed_servers.size() != 1) return Next::finish;
+  if (failed_servers.size() != 1 || has_retried_) return std::nullopt;
   const Server& failed = **failed_servers.begin();
 
   // The repair began with the extension, so a hung server has already used up the time limit. The
@@ -78,10 +79,17 @@ Extension::Next Extension::next() {
     worst = std::min(worst.value_or(Substitute::held), lease.substitute_for(failed));
     time_limit = std::min(time_limit, lease.remaining());
   });
-  if (worst == Substitute::held) return Next::retry;
-  const bool may_wait =
-      worst == Substitute::being_acquired && Clock::now() < began_at_ + time_limit;
-  return may_wait ? Next::await_repair : Next::finish;
+
+  if (worst == Substitute::held) {
+    has_retried_ = true;
+    create_calls([this](KeyLease& lease) { return lease.begin_extension(reason_); });
+    for (RenewalCall& call : calls()) call.length = length_;
+    return Clock::now();
+  }
+  constexpr std::chrono::milliseconds poll_interval{2};
+  const auto now = Clock::now();
+  if (worst != Substitute::being_acquired || now >= began_at_ + time_limit) return std::nullopt;
+  return now + poll_interval;
 }
 
 bool Extension::finish() {

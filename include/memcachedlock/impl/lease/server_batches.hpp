@@ -82,12 +82,20 @@ class ServerBatches {
   ServerBatches(KeyLeases leases, const F& replicas_of)
       : leases_(leases.size()),
         call_storage_(leases.size() * (has_majority_lock(leases) ? max_replicas : 1)) {
+    std::ranges::copy(leases, leases_.begin());
+    create_calls(replicas_of);
+  }
+  ~ServerBatches() = default;
+
+  /// Replaces all calls with unsent ones.
+  template <class F>
+  void create_calls(const F& replicas_of) {
+    std::ranges::fill(calls_, Call{});
     std::size_t call_count = 0;
-    for (std::size_t key_index = 0; key_index < leases.size(); ++key_index) {
-      leases_[key_index] = leases[key_index];
-      if (!leases[key_index] || leases[key_index]->is_inherited()) continue;
-      Replicas replicas = replicas_of(*leases[key_index]);
-      const auto roles = roles_of(leases[key_index]->spec(), replicas);
+    for (std::size_t key_index = 0; key_index < leases_.size(); ++key_index) {
+      if (!leases_[key_index] || leases_[key_index]->is_inherited()) continue;
+      Replicas replicas = replicas_of(*leases_[key_index]);
+      const auto roles = roles_of(leases_[key_index]->spec(), replicas);
       for (std::size_t rank = 0; rank < max_replicas; ++rank) {
         if (replicas[rank])
           static_cast<ReplicaCall&>(call_storage_[call_count++]) = {std::move(replicas[rank]),
@@ -100,7 +108,6 @@ class ServerBatches {
              std::tie(right.role, left.rank, server_of(right).name(), right.key_index);
     });
   }
-  ~ServerBatches() = default;
 
   /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;

@@ -118,13 +118,11 @@ class AsyncBatchOperation : public BackgroundOperation {
     server_ = batches_->step(current_server);
     if (server_ != nullptr) return first_step();
     server_ = &current_server;
-    const auto due = is_exiting_ ? std::nullopt : retry_time();
-    if (due) return NextStep{*due, server_};
+    if (const auto due = schedule_retry()) return NextStep{*due, server_};
     result_ = finish();
     return std::nullopt;
   }
   void finish_at_exit() final {
-    is_exiting_ = true;
     while (step(/*cancelled=*/false)) {
     }
   }
@@ -135,7 +133,7 @@ class AsyncBatchOperation : public BackgroundOperation {
   virtual void begin() = 0;
   /// Called when all batches have been sent. Returns when to take another step instead of
   /// finishing.
-  virtual std::optional<Clock::time_point> retry_time() { return std::nullopt; }
+  virtual std::optional<Clock::time_point> schedule_retry() { return std::nullopt; }
   virtual Result finish() = 0;
 
   LockCore& lock_;
@@ -149,7 +147,6 @@ class AsyncBatchOperation : public BackgroundOperation {
   Server* server_;
   const Done done_;
   Result result_;
-  bool is_exiting_ = false;
 };
 
 class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> {
@@ -192,16 +189,8 @@ class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
     batches_.emplace(lock_.leases(calling_thread_), lock_.keys()->first().options.timeout,
                      ExtendReason::by_caller);
   }
-  std::optional<Clock::time_point> retry_time() override {
-    const Extension::Next next = has_retried_ ? Extension::Next::finish : batches_->next();
-    if (next == Extension::Next::finish) return std::nullopt;
-    has_retried_ = next == Extension::Next::retry;
-    if (has_retried_) begin();
-    return Clock::now() + Extension::repair_poll_interval;
-  }
+  std::optional<Clock::time_point> schedule_retry() override { return batches_->schedule_retry(); }
   bool finish() override { return batches_->finish(); }
-
-  bool has_retried_ = false;
 };
 
 }  // namespace

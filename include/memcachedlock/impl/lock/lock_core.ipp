@@ -264,19 +264,14 @@ SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread
 
 bool LockCore::extend() {
   const ErrnoSaver errno_saver;
-  const auto held_leases = leases(existing_thread_token());
-  const std::chrono::milliseconds length = keys_->first().options.timeout;
-  Extension extension(held_leases, length, ExtendReason::by_caller);
+  Extension extension(leases(existing_thread_token()), keys_->first().options.timeout,
+                      ExtendReason::by_caller);
   extension.run();
-
-  Extension::Next next{};
-  while ((next = extension.next()) == Extension::Next::await_repair)
-    std::this_thread::sleep_for(Extension::repair_poll_interval);
-  if (next == Extension::Next::finish) return extension.finish();
-
-  Extension retry(held_leases, length, ExtendReason::by_caller);
-  retry.run();
-  return retry.finish();
+  while (const auto due = extension.schedule_retry()) {
+    std::this_thread::sleep_for(*due - Clock::now());
+    extension.run();
+  }
+  return extension.finish();
 }
 
 bool LockCore::owns_lock() const {
