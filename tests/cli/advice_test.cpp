@@ -6,6 +6,7 @@
 #include <string>
 
 #include "cli/cli_fixture.hpp"
+#include "support/certificates.hpp"
 #include "support/contains.hpp"
 
 namespace advice_test {
@@ -44,6 +45,27 @@ TEST_F(Advice, KeepsThePrefix) {
   EXPECT_EQ(follow(begun.output).status, 0);
   EXPECT_TRUE(contains(run({prefix, "servers", "show"}).output, "all clients use"));
   EXPECT_EQ(server.get("memcachedlock:^server"), "");
+}
+
+TEST_F(Advice, NamesTheCredentialsAfterTheWholeCommand) {
+  const Certificates certificates;
+  const LocalServer staying(certificates.arguments());
+  LocalServer leaving(certificates.arguments());
+  const auto tls = certificates.of_client();
+  const auto run_with_tls = [&](Words words) {
+    words.insert(words.begin(), {"--tls", "--tls-ca", tls.ca_file, "--tls-cert",
+                                 tls.certificate_file, "--tls-key", tls.key_file});
+    return run_at(staying.address() + ',' + leaving.address(), words);
+  };
+  ASSERT_EQ(run_with_tls({"run", "job", "--", "true"}).status, 0);
+  const Words begin{"servers", "move", "--to", staying.address(), "--yes", "--begin"};
+  ASSERT_EQ(run_with_tls(begin).status, 0);
+
+  leaving.stop();
+  const std::string output = run_with_tls({"servers", "show"}).output;
+  EXPECT_LT(output.find(" --gone " + leaving.address()), output.find("needs your credentials"))
+      << output;
+  EXPECT_TRUE(contains(output, "needs your credentials"));
 }
 
 TEST_F(Advice, AStrayListCanBeRepaired) {
