@@ -247,6 +247,19 @@ TEST_F(SetBatches, AMajoritySetHoldsNoLaterReplicaWhileItWaits) {
   EXPECT_FALSE(is_stored("^1^" + key));
 }
 
+TEST_F(SetBatches, AMajoritySetWaitsForTheHolderThatItsBatchHasFound) {
+  const std::string key = key_at(servers[0], "a");
+  const sim::Process holder = hold_set(list, {key}, majority, 1s);
+  std::vector<std::string> commands;
+  servers[0].after_command = [&](std::string_view command, std::string_view item) {
+    if (item.ends_with(":" + key) && command != "gets") commands.emplace_back(command);
+  };
+  EXPECT_FALSE(mcl::LockSet(client, {key, "z"}, majority).try_lock_for(100ms));
+  servers[0].after_command = nullptr;
+  ASSERT_GE(commands.size(), 2U);
+  EXPECT_EQ(commands[1], "append") << "the failed `add` of the batch is not repeated";
+}
+
 TEST_F(SetBatches, AMajoritySetReentersAKeyWithoutARequest) {
   mcl::RLock outer(client, "b", majority);
   outer.lock();
@@ -341,6 +354,40 @@ TEST_F(SetBatches, AppendNothingToARecordThatNeedsItsOwnHandling) {
   }
 }
 
+TEST_F(SetBatches, LeaveTheKeysOfANamedOwnerToTheirOwnAcquires) {
+  const mcl::LockOptions named{.owner = mcl::OwnerId::named("job")};
+  bool is_held = false;
+  const sim::Process holder([&] {
+    mcl::RLock lock(mcl::MemcachedClient(single.address()), "c", named);
+    lock.lock();
+    is_held = true;
+    sim::sleep(1s);
+  });
+  sim::await([&] { return is_held; });
+  const std::string before = single.get("memcachedlock:c");
+  store(single, "b", "not a lock");
+  EXPECT_THROW(
+      lock_once(mcl::LockSet(client_of_single(), {"a", "b", "c"}, named, mcl::LockType::rlock)),
+      mcl::ServerError);
+  EXPECT_EQ(single.get("memcachedlock:c"), before);
+}
+
+TEST_F(SetBatches, AReaderDoesNotJoinTheRecordThatItHasJustCreated) {
+  int appends = 0;
+  single.after_command = [&](std::string_view command, std::string_view key) {
+    if (!key.ends_with(":b")) return;
+    appends += command == "append" ? 1 : 0;
+    if (command != "add") return;
+    // Another reader joins before the batch reads the record back.
+    const std::string entry = " +other.1:s:3600000:0:0:1:-:-@elsewhere:1:1";
+    single.ask(fmt::format("append {} 0 0 {}\r\n{}", key, entry.size(), entry));
+  };
+  mcl::LockSet set(client_of_single(), {"a", "b", "c"}, reader);
+  set.lock();
+  single.after_command = nullptr;
+  EXPECT_EQ(appends, 0);
+}
+
 TEST_F(SetBatches, JoinNoReadersAtAServerThatMayHaveRestarted) {
   const mcl::MemcachedClient own = client_of_single();
   const sim::Process holder = hold_set(single.address(), {"a", "b", "c"}, reader, 1s);
@@ -396,6 +443,31 @@ TEST_F(SetBatches, AJoinWithoutAResponseIsRemoved) {
   EXPECT_THROW(set.lock(), mcl::Unavailable);
   sim::sleep(5s);
   EXPECT_TRUE(set.try_lock());
+}
+
+TEST_F(SetBatches, UnlockNotifiesAWaiterThatArrivesBetweenTwoPackets) {
+  const mcl::MemcachedClient own = client_of_single();
+  const auto is_held = [&](const std::string& key) {
+    return !single.get("memcachedlock:" + key).empty();
+  };
+  int waiter_count = 0;
+  for (int step = 1; step < 1000 && waiter_count == 0; ++step) {
+    const auto keys = rows(32, fmt::format("step{}/", step));
+    mcl::LockSet set(own, keys);
+    set.lock();
+    const sim::Time stall_end = sim::now() + 100ms;
+    const sim::Process waiter([&] {
+      sim::sleep(10ms);
+      const bool has_sent_only_first_packet = !is_held(keys[0]) && is_held(keys[16]);
+      if (!has_sent_only_first_packet) return;
+      ++waiter_count;
+      lock_once(mcl::Lock(mcl::MemcachedClient(single.address()), keys[31], {.interval = 1s}));
+      EXPECT_LT(sim::now(), stall_end + 5ms);
+    });
+    sim::stall_at_step(step, 100ms);
+    set.unlock();
+  }
+  EXPECT_EQ(waiter_count, 1);
 }
 
 // Failing servers
@@ -470,6 +542,13 @@ TEST_F(SetBatches, AMajoritySetPreparesNothingForAServerThatIsKnownToHang) {
   mcl::LockSet set(client, rows(60), majority);
   EXPECT_LT(sim::time_of([&] { set.lock(); }), 200ms);
   EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), errors);
+}
+
+TEST_F(SetBatches, AMajoritySetReportsTheServerThatHasTimedOut) {
+  servers[0].pause();
+  mcl::LockSet set(client, rows(60), majority);
+  set.lock();
+  EXPECT_GT(recorder->count(mcl::EventKind::unavailable), 0);
 }
 
 TEST_F(SetBatches, ASetContactsAServerAgainAfterAWait) {
