@@ -1,4 +1,6 @@
 // extend() of a majority set that is held on two servers, while servers fail.
+#include <deque>
+
 #include "event_loop.hpp"
 #include "set_fixture.hpp"
 
@@ -63,6 +65,8 @@ TEST_P(MajorityExtend, TakesOneNetworkTimeoutIfTheThirdServerHangsToo) {
   servers[1].pause();
   servers[2].pause();
   EXPECT_LT(time_to_fail(set), 1'100ms);
+  sim::sleep(50ms);
+  EXPECT_LT(time_to_fail(set), 20ms);
 }
 
 TEST_P(MajorityExtend, LeavesHalfOfAShortLeaseIfTheThirdServerHangs) {
@@ -89,6 +93,14 @@ TEST_P(MajorityExtend, GivesUpOnAThirdReplicaThatIsHeldByAnother) {
   EXPECT_TRUE(sim::is_within(time_to_fail(set), 990ms, 1'100ms));
 }
 
+TEST_P(MajorityExtend, WaitsOnlyOnceForARepair) {
+  mcl::LockSet set = lock_set();
+  store(servers[2], "^2^" + key_at(servers[0], "row/1005"), foreign_holder);
+  servers[1].stop();
+  EXPECT_GT(time_to_fail(set), 900ms);
+  EXPECT_LT(time_to_fail(set), 20ms);
+}
+
 TEST_P(MajorityExtend, DoesNotWaitForAReplicaThatWasRemoved) {
   mcl::LockSet set = lock_set();
   EXPECT_TRUE(extend(set));
@@ -101,15 +113,20 @@ TEST_P(MajorityExtend, DoesNotWaitForAReplicaThatWasRemoved) {
 using MajorityExtendAtExit = SetFixture;
 
 TEST_F(MajorityExtendAtExit, DoesNotWaitForTheThirdReplica) {
-  const std::string key = key_at(servers[0]);
   sim::Time exit_began{};
   sim::Process([&] {
-    // The second key makes the extension wait in the same thread pool as the repair of the first.
-    mcl::LockSet set(new_client(), {key, key_at(servers[2], "z")}, {.majority = true});
-    set.lock();
-    store(servers[2], "^2^" + key, foreign_holder);
+    // With few threads, waiting extensions would leave none to stop the repairs of the same pool.
+    mcl::set_thread_limit(4);
+    const mcl::MemcachedClient own = new_client();
+    std::deque<mcl::LockSet> sets;
+    for (const std::string& row : rows(20)) {
+      const std::vector keys{key_at(servers[0], "a" + row), key_at(servers[2], "z" + row)};
+      sets.emplace_back(own, keys, mcl::LockOptions{.majority = true}).lock();
+      store(servers[2], "^2^" + keys[0], foreign_holder);
+    }
     servers[1].stop();
-    const event_loop::Extend pending = event_loop::extend(set);
+    std::deque<event_loop::Extend> pending;
+    for (mcl::LockSet& set : sets) pending.emplace_back(set);
     sim::sleep(100ms);
     exit_began = sim::now();
     sim::this_process::exit();

@@ -70,14 +70,13 @@ std::optional<Clock::time_point> Extension::schedule_retry() {
   if (failed_servers.size() != 1 || has_retried_) return std::nullopt;
   const Server& failed = **failed_servers.begin();
 
-  // The repair began with the extension, so a hung server has already used up the time limit. The
-  // wait takes at most half of a lease, so that the caller can still act on an error.
+  // The wait takes at most half of a lease, so that the caller can still act on an error.
   std::optional<Substitute> worst;
-  std::chrono::milliseconds time_limit = failed.options().operation_timeout;
+  auto shortest_lease = std::chrono::milliseconds::max();
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
     if (has_renewed_quorum(lease, replicas)) return;
     worst = std::min(worst.value_or(Substitute::held), lease.substitute_for(failed));
-    time_limit = std::min(time_limit, lease.remaining());
+    shortest_lease = std::min(shortest_lease, lease.remaining());
   });
 
   if (worst == Substitute::held) {
@@ -88,7 +87,7 @@ std::optional<Clock::time_point> Extension::schedule_retry() {
   }
   constexpr std::chrono::milliseconds poll_interval{2};
   const auto now = Clock::now();
-  if (worst != Substitute::being_acquired || now >= began_at_ + time_limit) return std::nullopt;
+  if (worst != Substitute::being_acquired || now - began_at_ >= shortest_lease) return std::nullopt;
   return now + poll_interval;
 }
 

@@ -118,11 +118,14 @@ class AsyncBatchOperation : public BackgroundOperation {
     server_ = batches_->step(current_server);
     if (server_ != nullptr) return first_step();
     server_ = &current_server;
-    if (const auto due = schedule_retry()) return NextStep{*due, server_};
+    // finish_at_exit() cannot wait between steps, so it would spin.
+    const auto due = is_exiting_ ? std::nullopt : schedule_retry();
+    if (due) return NextStep{*due, server_};
     result_ = finish();
     return std::nullopt;
   }
   void finish_at_exit() final {
+    is_exiting_ = true;
     while (step(/*cancelled=*/false)) {
     }
   }
@@ -147,6 +150,7 @@ class AsyncBatchOperation : public BackgroundOperation {
   Server* server_;
   const Done done_;
   Result result_;
+  bool is_exiting_ = false;
 };
 
 class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> {

@@ -63,9 +63,8 @@ class MajorityLease final : public KeyLease {
   // Passed from begin_release() to end_release(). It needs no mutex, because a lease is released
   // only once.
   bool was_held_at_release_ = false;
-  // Whether the current repair of a replica has had to retry, so that extend() does not wait for
-  // it.
-  std::array<std::atomic<bool>, max_replicas> has_repair_failed_{};
+  // Until when extend() may wait for the current repair of a replica. A failed attempt resets it.
+  std::array<std::atomic<Clock::time_point>, max_replicas> repair_awaited_until_{};
   mutable Mutex mutex_{Mutex::majority};
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
   // The latest time that valid_until() has ever returned.

@@ -86,7 +86,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       // A request failed or memory ran out, so retry after `replica_check_interval`.
       acquire_.reset();
     }
-    lease_->has_repair_failed_[rank_] = true;
+    lease_->repair_awaited_until_[rank_].store({});
     return NextStep{Clock::now() + replica_check_interval, &server()};
   }
 
@@ -241,7 +241,7 @@ void MajorityLease::start_repairs() {
           is_replica_held(replicas_[rank]))
         continue;
       repair_drivers_[rank] = driver;
-      has_repair_failed_[rank] = false;
+      repair_awaited_until_[rank].store(Clock::now() + spec().cluster->options().operation_timeout);
     }
     driver->start();
   }
@@ -281,7 +281,8 @@ KeyLease::Substitute MajorityLease::substitute_for(const Server& failed) const {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_replica_held(replicas_[rank])) {
       if (&replicas_[rank]->routed_lock().server() != &failed) ++held_count;
-    } else if (!repair_drivers_[rank].expired() && !has_repair_failed_[rank]) {
+    } else if (!repair_drivers_[rank].expired() &&
+               Clock::now() < repair_awaited_until_[rank].load()) {
       ++repair_count;
     }
   }
