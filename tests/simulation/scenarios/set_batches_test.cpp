@@ -604,6 +604,18 @@ TEST_F(SetBatches, AMajoritySetIsBatchedDuringTheRestartGuardOfOneServer) {
   EXPECT_LE(round_trips_of([&] { set.lock(); }), 8);
 }
 
+TEST_F(SetBatches, AMajoritySetThatDiscoversARestartStaysBatched) {
+  servers[0].restart();
+  mcl::LockSet set(client, rows(100), majority);
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 50);
+}
+
+TEST_F(SetBatches, AMajoritySetThatDiscoversAFlushStaysBatched) {
+  servers[0].ask("flush_all");
+  mcl::LockSet set(client, rows(100), majority);
+  EXPECT_LE(round_trips_of([&] { set.lock(); }), 50);
+}
+
 // Repairs
 
 TEST_F(SetBatches, TheThirdReplicasOfALargeSetNeedFewThreads) {
