@@ -298,10 +298,11 @@ void TcpSocket::receive(const Segment& segment) {
       break;
     case Kind::end:
       has_received_end_ = true;
+      host_.last_disconnected_at = now();
       break;
     case Kind::reset:
       note("c{} is reset at {}", number_, host_.name);
-      if (peer_ != nullptr) host_.last_reset_at = now();
+      if (peer_ != nullptr) host_.last_disconnected_at = now();
       error_ = peer_ == nullptr ? ECONNREFUSED : has_received_end_ ? EPIPE : ECONNRESET;
       state_ = State::broken;
       break;

@@ -15,10 +15,10 @@ struct Host {
   std::string name;  ///< For the trace: `p0` has the scenario, `p1` a Process, `s1` a Server.
   int number = 0;
   Clock clock;
-  bool is_off = false;         ///< It answers no packet, not even to refuse it.
-  Time stalled_until{};        ///< The latest end of a stall or a pause of its threads.
-  Time last_reset_at{};        ///< When one of its established connections was last reset.
-  int threads_left = 1 << 30;  ///< That it may start. Each one that ends adds one.
+  bool is_off = false;          ///< It answers no packet, not even to refuse it.
+  Time stalled_until{};         ///< The latest end of a stall or a pause of its threads.
+  Time last_disconnected_at{};  ///< When a peer last closed or reset one of its connections.
+  int threads_left = 1 << 30;   ///< That it may start. Each one that ends adds one.
   int threads_started = 0;
   Time lag{};                        ///< Is added to the latency of the TCP segments that it sends.
   bool drops_syns = false;           ///< New connections to it time out, whereas open ones work.

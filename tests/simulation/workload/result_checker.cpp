@@ -56,7 +56,7 @@ bool must_assume_loss(const World& world, const Attempt& hold, Time release_bega
   };
   const bool may_be_checked =
       now() - hold.entered > 300ms && std::ranges::any_of(world.attempts, contends);
-  if (may_be_checked && hold.host->last_reset_at >= release_began) return true;
+  if (may_be_checked && hold.host->last_disconnected_at >= release_began) return true;
 
   const bool was_missing = std::ranges::any_of(hold.keys, [&](std::size_t key) {
     return world.fleet.next_memory_loss(hold.entered, key) < release_began;
