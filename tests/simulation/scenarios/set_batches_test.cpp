@@ -388,6 +388,22 @@ TEST_F(SetBatches, AReaderDoesNotJoinTheRecordThatItHasJustCreated) {
   EXPECT_EQ(appends, 0);
 }
 
+TEST_F(SetBatches, AReaderJoinsWithANewIdIfItsFirstEntryIsGone) {
+  std::string first_id;
+  single.after_command = [&](std::string_view command, std::string_view key) {
+    if (command != "add" || !key.ends_with(":b")) return;
+    // Before the batch reads the entry back, it expires and another reader takes its place.
+    const std::string record = single.get(std::string(key));
+    const std::size_t start = record.find('+') + 1;
+    first_id = record.substr(start, record.find(':') + 1 - start);
+    store(single, "b", "mcl2 0 +other.1:s:3600000:0:0:1:-:-@elsewhere:1:1");
+  };
+  mcl::LockSet set(client_of_single(), {"a", "b", "c"}, reader);
+  set.lock();
+  single.after_command = nullptr;
+  EXPECT_EQ(single.get("memcachedlock:b").find(first_id), std::string::npos);
+}
+
 TEST_F(SetBatches, JoinNoReadersAtAServerThatMayHaveRestarted) {
   const mcl::MemcachedClient own = client_of_single();
   const sim::Process holder = hold_set(single.address(), {"a", "b", "c"}, reader, 1s);
