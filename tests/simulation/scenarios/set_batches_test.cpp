@@ -632,6 +632,14 @@ TEST_F(SetBatches, AMajoritySetThatDiscoversAFlushStaysBatched) {
   EXPECT_LE(round_trips_of([&] { set.lock(); }), 50);
 }
 
+TEST_F(SetBatches, AMajoritySetGetsFreeKeysAlthoughItsBatchExpiresDuringADiscovery) {
+  sim::faults.latency = 12ms;
+  const std::vector keys{key_at(servers[0], "a"), key_at(servers[0], "b")};
+  servers[0].ask("flush_all");
+  mcl::LockSet set(client, keys, {.timeout = 1s, .majority = true});
+  EXPECT_TRUE(set.try_lock_for(500ms));
+}
+
 // Repairs
 
 TEST_F(SetBatches, TheThirdReplicasOfALargeSetNeedFewThreads) {
