@@ -1,4 +1,5 @@
 // Best-effort mode behind a proxy with a failed node.
+#include <array>
 #include <deque>
 #include <sstream>
 
@@ -515,6 +516,28 @@ TEST_F(BestEffortProxy, AHungNodeDoesNotKeepTheContendedKeysOfASetLocked) {
     EXPECT_LT(acquired_at - released_at, is_failure_known ? 20ms : 420ms);
     recover();
   }
+}
+
+TEST_F(BestEffortProxy, ASetRemovesTheEntryThatItOverwroteInAFailedBatch) {
+  const auto proxied = proxy_client();
+  EXPECT_TRUE(runs_locked(proxied, "warm"));
+  mcl::LockSet set(proxied, {"bad", "good"});
+  set.lock();
+  const std::array<std::pair<std::string, std::string>, 2> released{
+      {{"bad", record("bad")}, {"good", record("good")}}};
+  set.unlock();
+  sim::sleep(2s);
+  // The released entries are still stored, as after a stall.
+  for (const auto& [key, value] : released)
+    server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", key, value.size(), value));
+  proxy.follow([&](std::string& request) {
+    if (contains(request, "cas memcachedlock:good")) time_to_fail = 0s;
+    return respond(std::exchange(request, {}));
+  });
+
+  EXPECT_THROW(set.lock(), mcl::Unavailable);
+  sim::sleep(5s);
+  EXPECT_EQ(record("good"), "");
 }
 
 TEST_F(BestEffortProxy, ContentionIsNotReportedAsAnUnresponsiveServer) {
