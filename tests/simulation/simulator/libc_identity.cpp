@@ -34,7 +34,7 @@ int gethostname(char* name, size_t size) noexcept {
 
 int getentropy(void* bytes, size_t size) {
   for (char& byte : std::span(static_cast<char*>(bytes), size)) {
-    byte = static_cast<char>(below(256));
+    byte = static_cast<char>(entropy());
   }
   return 0;
 }

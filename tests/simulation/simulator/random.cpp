@@ -9,7 +9,9 @@ namespace {
 
 // The distributions of <random> differ between standard libraries, so a seed would not replay.
 std::uint64_t state = 0;
-std::uint64_t next_bits() { return mix(state += 0x9e3779b97f4a7c15); }
+bool is_fixed = false;
+std::uint64_t draw() { return mix(state += 0x9e3779b97f4a7c15); }
+std::uint64_t next_bits() { return is_fixed ? 0 : draw(); }
 
 }  // namespace
 
@@ -20,6 +22,12 @@ std::uint64_t mix(std::uint64_t bits) {
 }
 
 void seed_with(std::uint64_t seed) { state = mix(seed); }
+
+void fix_schedule() { is_fixed = true; }
+
+bool is_schedule_fixed() { return is_fixed; }
+
+std::uint64_t entropy() { return draw(); }
 
 std::uint64_t below(std::uint64_t limit) { return limit > 1 ? next_bits() % limit : 0; }
 

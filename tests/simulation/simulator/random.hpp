@@ -11,6 +11,14 @@ namespace sim {
 
 void seed_with(std::uint64_t seed);
 
+/// Makes every later draw except entropy() return its lowest value, and makes steps take no time.
+/// The order of threads and packets then depends neither on the seed nor on the number of steps.
+void fix_schedule();
+[[nodiscard]] bool is_schedule_fixed();
+
+/// Returns the random bits that the library receives from the operating system.
+[[nodiscard]] std::uint64_t entropy();
+
 /// Returns a number from 0 to `limit` - 1.
 [[nodiscard]] std::uint64_t below(std::uint64_t limit);
 /// Returns a number from 0 up to, but not including, 1.

@@ -208,7 +208,7 @@ Time deadline_after(Time length) {
 
 void step() {
   if (running == nullptr) return;
-  true_time += cost_of_a_step;
+  if (!is_schedule_fixed()) true_time += cost_of_a_step;
   if (++running->steps_awake > most_steps_awake) fail("a hang: a thread spins");
   if (running->steps_to_stall > 0 && --running->steps_to_stall == 0) stall(running->stall_length);
   const double draw = fraction();

@@ -85,26 +85,32 @@ void Server::serve(TcpSocket& connection) {
   store_->count("total_connections");
   memcachedlock::model::Session session(*store_);
   std::array<char, 4'096> buffer;  // NOLINT(*-member-init): only what was received is read
+  std::string input;
   while (!session.has_quit()) {
     while ((connection.events() & POLLIN) == 0) wait(&connection);
     const long size = connection.read(buffer);
     if (size <= 0 || !lets_pass(*connection.remote_host())) return;
-    session.receive({buffer.data(), static_cast<std::size_t>(size)});
+    input.append(buffer.data(), static_cast<std::size_t>(size));
     wake_all(this);
-    while (const auto done = session.advance()) {
-      if (!done->result.empty()) note("{} {}: {}", done->command, done->key, done->result);
-      if (const auto hook = after_command) hook(done->command, done->key);
-      if (chance(faults.server_yield)) sleep(between(1us, 2 * faults.latency));
-      if (chance(faults.server_stall)) {
-        count("fault: stall of a server's thread");
-        sleep(between(faults.shortest, faults.longest));
-      }
-    }
-    const std::string answer = session.take_output();
+    const std::string answer = respond_instead ? respond_instead(input) : execute(session, input);
     if (answer.empty()) continue;
     if (!lets_pass(*connection.remote_host())) return;
     connection.write(answer);
   }
+}
+
+std::string Server::execute(memcachedlock::model::Session& session, std::string& input) const {
+  session.receive(std::exchange(input, {}));
+  while (const auto done = session.advance()) {
+    if (!done->result.empty()) note("{} {}: {}", done->command, done->key, done->result);
+    if (const auto hook = after_command) hook(done->command, done->key);
+    if (chance(faults.server_yield)) sleep(between(1us, 2 * faults.latency));
+    if (chance(faults.server_stall)) {
+      count("fault: stall of a server's thread");
+      sleep(between(faults.shortest, faults.longest));
+    }
+  }
+  return session.take_output();
 }
 
 void Server::hide_settings() { store_->hide_settings(); }

@@ -11,8 +11,9 @@
 #include "simulator/process.hpp"
 
 namespace memcachedlock::model {
+class Session;
 class Store;
-}
+}  // namespace memcachedlock::model
 
 namespace sim {
 
@@ -54,6 +55,9 @@ class Server {
   /// Is called in the same thread before each request and before each answer. If it returns false,
   /// the connection is closed instead.
   std::function<bool(const Host& client)> lets_pass = [](const Host&) { return true; };
+  /// If set, receives the unprocessed input of a connection in place of memcached, as a proxy does.
+  /// It removes the complete commands from the input, and returns their responses.
+  std::function<std::string(std::string& input)> respond_instead;
   /// Turns new connections away, as memcached does at its limit (-c).
   bool is_full = false;
   /// Refuses `stats settings` until the next start, as some managed services do.
@@ -75,6 +79,7 @@ class Server {
  private:
   void run_main_thread(TcpSocket& listener);
   void serve(TcpSocket& connection);
+  std::string execute(memcachedlock::model::Session& session, std::string& input) const;
 
   ServerOptions options_;
   Host& host_;
