@@ -13,9 +13,9 @@ source tests/support/need.sh
 
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
-sleeping_stages="debian13 workloads interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
+sleeping_stages="debian13 workloads behavior interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
 computing_stages="newest models lint"
-ci_stages="quick more workloads interposed compatibility manual cost sanitizers"
+ci_stages="quick more workloads behavior interposed compatibility manual cost sanitizers"
 
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
@@ -49,6 +49,10 @@ stage_quick() {
 }
 stage_more() { run_label more 24 $partly; }
 stage_workloads() { run_label workloads "$(nproc)"; }
+stage_behavior() {
+  build release behavior_table
+  tests/behavior/run.sh
+}
 stage_interposed() { run_label interposed 4; }
 stage_compatibility() { run_label compatibility 12; }
 stage_manual() { run_label manual 6; }

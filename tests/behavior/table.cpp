@@ -1,0 +1,97 @@
+#include "table.hpp"
+
+#include <fmt/format.h>
+
+#include <fstream>
+#include <map>
+
+#include "world.hpp"
+
+namespace behavior {
+
+namespace {
+
+constexpr int situation_width = 28;
+constexpr int cell_width = 22;
+
+std::string time_text(sim::Time time) {
+  const auto round_trips = (time + round_trip / 4) / round_trip;
+  const auto per_timeout = network_timeout / round_trip;
+  if (round_trips < per_timeout) return std::to_string(round_trips);
+  if (round_trips % per_timeout == 0) return fmt::format("{}T", round_trips / per_timeout);
+  return fmt::format("{}T+{}", round_trips / per_timeout, round_trips % per_timeout);
+}
+
+/// Returns the largest power of ten that does not exceed `count`.
+long magnitude(long count) { return count < 10 ? 1 : 10 * magnitude(count / 10); }
+
+/// A client reacts to a restart or flush after a random delay, so the time of a holder's call
+/// varies. Returns the bound that the table shows instead, and otherwise 0.
+sim::Time bound_of(const Row& row, int size) {
+  if (!row.has(Fault::Effect::wipes_one) || row.call->phase == Phase::acquiring) return {};
+  return 2 * network_timeout + 5 * round_trip * size;
+}
+
+std::string to_text(const Cell& cell, sim::Time bound) {
+  const auto show = [&](sim::Time time) {
+    return time < bound ? "<" + time_text(bound) : time_text(time);
+  };
+  std::string text = cell.result + " " + show(cell.time);
+  if (cell.handoff) text += " next:" + show(*cell.handoff);
+  if (bound == sim::Time(0)) {
+    if (cell.commands >= 10) text += fmt::format(" c{}", magnitude(cell.commands));
+    if (cell.threads >= 10) text += fmt::format(" t{}", magnitude(cell.threads));
+  }
+  if (cell.locked_keys > 0) text += fmt::format(" locked:{}", cell.locked_keys);
+  for (const std::string& warning : cell.warnings) text += " !" + warning;
+  return text;
+}
+
+std::string join_columns(const std::string& label, const std::vector<std::string>& columns) {
+  std::string line = label;
+  for (const std::string& column : columns) line += fmt::format(" | {:{}}", column, cell_width);
+  line.erase(line.find_last_not_of(' ') + 1);
+  return line + "\n";
+}
+
+std::string label(const std::string& call, const std::string& situation) {
+  return fmt::format("{:13} {:{}}", call, situation, situation_width);
+}
+
+std::string heading() {
+  std::vector<std::string> columns;
+  for (const int size : sizes)
+    columns.push_back(fmt::format("{} key{}", size, size > 1 ? "s" : ""));
+  return join_columns(label("call", "situation"), columns);
+}
+
+}  // namespace
+
+std::string to_text(const Row& row) {
+  std::vector<std::string> columns;
+  for (std::size_t column = 0; column < row.cells.size(); ++column)
+    columns.push_back(to_text(row.cells[column], bound_of(row, sizes[column])));
+  return join_columns(label(row.call->name, row.situation()), columns);
+}
+
+void write_table(std::span<const Row> rows, const std::filesystem::path& directory) {
+  std::map<std::string, std::string> files;
+  std::set<std::string> messages;
+  const Call* previous_call = nullptr;
+  for (const Row& row : rows) {
+    std::string& text = files[row.kind->name];
+    if (std::exchange(previous_call, row.call) != row.call)
+      text += (text.empty() ? "" : "\n") + heading();
+    text += to_text(row);
+    for (const Cell& cell : row.cells) messages.insert(cell.messages.begin(), cell.messages.end());
+  }
+  for (const std::string& message : messages) files["messages"] += message + "\n";
+
+  for (const auto& [name, text] : files) {
+    std::ofstream file(directory / (name + ".txt"));
+    file.exceptions(std::ios::failbit | std::ios::badbit);
+    file << text << std::flush;
+  }
+}
+
+}  // namespace behavior
