@@ -45,5 +45,22 @@ TEST(ReleasePlan, BatchesOnlyTheKeysThatGainFromIt) {
   }
 }
 
+TEST(ReleasePlan, BatchesSeveralKeysWhosePacketWasNotSent) {
+  const auto replan = [](std::vector<detail::PlannedRelease> keys,
+                         detail::ReleaseConditions server) {
+    detail::plan_release(keys, server);
+    detail::plan_unsent_removals(keys, server);
+    std::string stages;
+    for (const auto& key : keys) {
+      stages += "wcbl"[static_cast<std::size_t>(key.stage)];
+      if (key.reads_first) stages += '+';
+    }
+    return stages;
+  };
+  EXPECT_EQ(replan({{idle}, {has_other_client}, {idle}}, {}), "b+cb+");
+  EXPECT_EQ(replan({{idle}, {has_other_client}}, {}), "wc");
+  EXPECT_EQ(replan({{idle}, {idle}}, {.has_failed_node = true}), "ww");
+}
+
 }  // namespace
 }  // namespace release_plan_test

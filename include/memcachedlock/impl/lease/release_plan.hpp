@@ -12,8 +12,8 @@ namespace memcachedlock::detail {
 /// `needs_response` on (for example to report its outcome), and the last two are contended now.
 enum class KeyUse { idle, recently_contended, needs_response, has_other_client, has_local_waiter };
 
-/// The stages run in this order. `contended` and `left_to_caller` release their keys one by one,
-/// and so does `without_response` if its packet cannot be sent.
+/// The stages run in this order. `contended` and `left_to_caller` release their keys one by one.
+/// If `without_response` cannot send its packets, plan_unsent_removals() plans its keys again.
 enum class ReleaseStage { without_response, contended, batch, left_to_caller };
 
 struct PlannedRelease {
@@ -64,6 +64,20 @@ inline void plan_release(std::span<PlannedRelease> keys, ReleaseConditions serve
   if (std::ranges::count(keys, batch, &PlannedRelease::stage) > 2) return;
   for (PlannedRelease& key : keys)
     if (key.stage == batch) key.stage = left_to_caller;
+}
+
+/// Moves the keys whose packet could not be sent to the batch, unless they are better released
+/// individually. The usual cause is that the borrowed connection may not use their CAS ids, so each
+/// key has to be read again. REQUIRES: `keys` has no key whose packet was sent.
+inline void plan_unsent_removals(std::span<PlannedRelease> keys, ReleaseConditions server) {
+  using enum ReleaseStage;
+  if (server.has_failed_node) return;
+  if (std::ranges::count(keys, without_response, &PlannedRelease::stage) < 2) return;
+  for (PlannedRelease& key : keys) {
+    if (key.stage != without_response) continue;
+    key.stage = batch;
+    key.reads_first = true;
+  }
 }
 
 }  // namespace memcachedlock::detail
