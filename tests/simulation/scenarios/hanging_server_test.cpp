@@ -107,6 +107,24 @@ TEST_F(HangingServer, CostsEachOfManyThreadsOneTimeout) {
   servers[0].pause();
 }
 
+TEST_F(HangingServer, CostsQueuedAsynchronousReleasesOfSetsOneTimeout) {
+  mcl::set_thread_limit(1);
+  std::vector<mcl::LockSet> sets;
+  for (int index = 0; index < 6; ++index) {
+    const std::string name = std::to_string(index);
+    sets.emplace_back(client,
+                      std::vector{key_at(servers[0], name + "a"), key_at(servers[0], name + "b")})
+        .lock();
+  }
+  servers[0].pause();
+
+  const sim::Time began = sim::now();
+  std::vector<event_loop::Release> releases;
+  for (mcl::LockSet& set : sets) releases.push_back(event_loop::release(set));
+  for (event_loop::Release& release : releases) EXPECT_EQ(release.get(), mcl::Release::unavailable);
+  EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'200ms));
+}
+
 TEST_F(HangingServer, IsStillAskedByOtherLocks) {
   servers[0].pause(1'500ms);
   pay_the_first_timeout();

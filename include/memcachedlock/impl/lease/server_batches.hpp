@@ -43,13 +43,14 @@ class ServerBatches {
   /// slow server does not delay the others.
   void run() noexcept {
     const NoCancellation no_cancellation;
+    const FailFastScope* const caller_scope = FailFastScope::current();
     while (!unsent_calls_.empty()) {
       const auto has_next_batch_of_stage = [this, stage = stage_of(unsent_calls_.front())] {
         return !unsent_calls_.empty() && stage_of(unsent_calls_.front()) == stage;
       };
       const auto first_batch_of_stage = take_batch();
       if (!has_next_batch_of_stage()) {
-        send_batch(first_batch_of_stage);
+        send_batch(first_batch_of_stage, caller_scope);
         continue;
       }
       const auto calls_after_first_batch = unsent_calls_;
@@ -57,10 +58,10 @@ class ServerBatches {
         std::vector batches{first_batch_of_stage};
         while (has_next_batch_of_stage()) batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
-                             [this](std::span<Call> batch) { send_batch(batch); });
+                             [&](std::span<Call> batch) { send_batch(batch, caller_scope); });
       } catch (const std::bad_alloc&) {
         unsent_calls_ = calls_after_first_batch;
-        send_batch(first_batch_of_stage);
+        send_batch(first_batch_of_stage, caller_scope);
       }
     }
   }
@@ -70,7 +71,7 @@ class ServerBatches {
   /// if all have been sent.
   [[nodiscard]] Server* step(const Server& current_server) noexcept {
     if (!unsent_calls_.empty() && &server_of(unsent_calls_.front()) == &current_server)
-      send_batch(take_batch());
+      send_batch(take_batch(), FailFastScope::current());
     return unsent_calls_.empty() ? nullptr : &server_of(unsent_calls_.front());
   }
 
@@ -175,13 +176,17 @@ class ServerBatches {
     return batch;
   }
 
-  void send_batch(std::span<Call> batch) noexcept {
+  /// `caller_scope` is null, or belongs to the thread that runs the operation, which may be waiting
+  /// for this one.
+  void send_batch(std::span<Call> batch, const FailFastScope* caller_scope) noexcept {
     // If an observer callback has called fork(), the child process must not touch its parent's
     // leases.
     if (batch.front().replica->is_inherited()) return;
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
+    // The caller's scope extends that to the timeouts of its earlier operations.
     std::optional<FailFastScope> scope;
-    if (batch.size() > 1) scope.emplace(Clock::now());
+    if (caller_scope != nullptr || batch.size() > 1)
+      scope.emplace(caller_scope != nullptr ? caller_scope->time() : Clock::now());
     const ProbingScope breaker_scope(batch.front().replica->spec().cluster,
                                      caller_of(batch.front()));
     send(batch);
