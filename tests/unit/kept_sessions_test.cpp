@@ -31,10 +31,10 @@ class KeptSession : public testing::Test {
     const Snapshot snapshot = connection.write_and_read({.key = "probe"});
     return snapshot.lock && snapshot.lock->value == "fresh";
   }
-  [[nodiscard]] bool is_served() { return server->execute({}, read_probe); }
+  [[nodiscard]] bool is_served() { return server->sender().execute({}, read_probe); }
   void expect_timeout() {
     options.connect_timeout = 500ms;
-    EXPECT_THROW(server->execute({}, read_probe, 500ms), Unavailable);
+    EXPECT_THROW(server->sender().execute({}, read_probe, 500ms), Unavailable);
     options.connect_timeout = ::patience;
   }
   void time_out_established_session() {
@@ -43,8 +43,8 @@ class KeptSession : public testing::Test {
     expect_timeout();
   }
   void use_two_connections() {
-    EXPECT_TRUE(
-        server->execute({}, [&](Connection& first) { return read_probe(first) && is_served(); }));
+    EXPECT_TRUE(server->sender().execute(
+        {}, [&](Connection& first) { return read_probe(first) && is_served(); }));
   }
   /// Calls `use` with a new relay and a socket that stands in for libmemcached.
   void with_relay(const std::function<void(TlsRelay&, RawSocket&)>& use) {
@@ -99,7 +99,7 @@ TEST_F(KeptSession, ToARestartedServerRepeatsACheckThatTimedOut) {
     front.stall(Stall::response);
     return read_probe(connection);
   };
-  EXPECT_THROW(server->execute({}, interrupted_check, 2s), Unavailable);
+  EXPECT_THROW(server->sender().execute({}, interrupted_check, 2s), Unavailable);
   front.resume();
 
   memcached.ask("set memcachedlock:^epoch 0 0 19\r\nmcl-epoch1 1 300000");
@@ -117,7 +117,7 @@ TEST_F(KeptSession, OnASlowLinkHasTimeToRepeatTheFirstCheck) {
     slow_front.stall(Stall::response);
     return read_probe(connection);
   };
-  EXPECT_THROW(distant.execute({}, interrupted_check, 2s), Unavailable);
+  EXPECT_THROW(distant.sender().execute({}, interrupted_check, 2s), Unavailable);
   slow_front.resume();
 
   // Continuing the session and reading the clock take three round trips, or 2.25 network timeouts.
@@ -154,7 +154,7 @@ TEST_F(KeptSession, OutlastsARequestThatIsAbortedAfterItsResponse) {
     std::this_thread::sleep_for(300ms);
     return true;
   };
-  EXPECT_TRUE(server->execute({}, slow_request, 1ms) && is_served());
+  EXPECT_TRUE(server->sender().execute({}, slow_request, 1ms) && is_served());
   EXPECT_EQ(front.accepted, 1);
 }
 
@@ -290,10 +290,11 @@ TEST_F(KeptSession, IsNotJoinedByAnotherHandshakeJustAfterATimeout) {
 }
 
 TEST_F(KeptSession, RemembersItsIncarnationAndOutlastsARequestThatSendsNothing) {
-  const std::uint64_t incarnation = server->execute({}, &Connection::read_clock).incarnation();
+  const std::uint64_t incarnation =
+      server->sender().execute({}, &Connection::read_clock).incarnation();
   time_out_established_session();
   front.resume();
-  EXPECT_EQ(server->execute({}, &Connection::incarnation), incarnation);
+  EXPECT_EQ(server->sender().execute({}, &Connection::incarnation), incarnation);
   EXPECT_TRUE(is_served());
   EXPECT_EQ(front.accepted, 1);
 }
@@ -305,7 +306,7 @@ TEST_F(KeptSession, ThatIsClosedAfterItsRelayThreadHasExitedGetsNoRequest) {
   front.close_connections();
   std::this_thread::sleep_for(200ms);
   int attempts = 0;
-  EXPECT_TRUE(server->execute({}, [&](Connection& connection) {
+  EXPECT_TRUE(server->sender().execute({}, [&](Connection& connection) {
     ++attempts;
     return read_probe(connection);
   }));

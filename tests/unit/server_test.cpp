@@ -24,14 +24,15 @@ TEST(CasIds, AreNotUsedOverAConnectionThatOpensLater) {
   Server reader(address, options);
   Server remover(address, options);
   store();
-  ASSERT_EQ(remover.compare_and_delete(key, reader.read(key).lock->cas), CasResult::changed);
-  const Cas before = reader.read(key).lock->cas;
+  ASSERT_EQ(remover.records().compare_and_delete(key, reader.records().read(key).lock->cas),
+            CasResult::changed);
+  const Cas before = reader.records().read(key).lock->cas;
 
   memcached.stop();
   memcached.start();
   store();
-  ASSERT_EQ(reader.read(key).lock->cas.id, before.id);
-  EXPECT_EQ(remover.compare_and_delete(key, before), CasResult::changed);
+  ASSERT_EQ(reader.records().read(key).lock->cas.id, before.id);
+  EXPECT_EQ(remover.records().compare_and_delete(key, before), CasResult::changed);
   EXPECT_EQ(memcached.get(key.item()), "x");
 }
 
@@ -45,7 +46,7 @@ TEST(SkippedServer, DoesNotNestItsOwnErrors) {
     server.breaker().open(CircuitBreaker::State::silent, Unavailable(cause), Clock::now(),
                           CallerKind::fail_open);
     try {
-      server.throw_if_skipped({});
+      server.sender().throw_if_skipped({});
     } catch (const Unavailable& error) {
       return error.what();
     }

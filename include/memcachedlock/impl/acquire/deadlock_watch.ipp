@@ -95,10 +95,9 @@ void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update) {
   const NoCancellation no_cancellation;
   const auto breaker_scope = wanted_lock_->breaker_scope();
   for (auto& server_and_locks : by_server) {
-    for_each_chunk(server_and_locks.second, Server::max_locks_per_request,
-                   [&](std::span<HeldLock*> chunk) {
-                     update_wait_edges(update, *server_and_locks.first, chunk);
-                   });
+    for_each_chunk(server_and_locks.second, max_locks_per_request, [&](std::span<HeldLock*> chunk) {
+      update_wait_edges(update, *server_and_locks.first, chunk);
+    });
   }
 }
 
@@ -114,9 +113,9 @@ void DeadlockWatch::update_wait_edges(WaitEdgeUpdate update, Server& server,
   std::vector<Connection::Write> writes;
   for (std::size_t index = 0; index < locks.size(); ++index) {
     const std::optional<Cas>& edge_cas = locks[index]->wait_edge_cas;
-    const auto command = update == WaitEdgeUpdate::remove ? Server::Command::remove
-                         : edge_cas                       ? Server::Command::cas
-                                                          : Server::Command::add;
+    const auto command = update == WaitEdgeUpdate::remove ? Command::remove
+                         : edge_cas                       ? Command::cas
+                                                          : Command::add;
     writes.push_back({.key = edge_keys[index],
                       .command = command,
                       .value = WaitEdge{wanted_lock_->key.item()}.encode(),
@@ -157,7 +156,7 @@ std::vector<DeadlockWatch::PathStep> DeadlockWatch::find_cycle() const {
 }
 
 std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
-  const auto record = parse_record(server_for_key(lock).read_lock(lock).lock);
+  const auto record = parse_record(server_for_key(lock).records().read_lock(lock).lock);
   if (!record) return {};
   std::vector<std::string> holders;
   for (const Entry& entry : std::span(record->entries).first(record->holders()))
@@ -168,8 +167,7 @@ std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
 std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting_holder(
     const Key& lock, std::span<const std::string> holders) const {
   std::vector<std::string> edge_keys;
-  for (const std::string& holder :
-       holders.first(std::min(holders.size(), Server::max_locks_per_request)))
+  for (const std::string& holder : holders.first(std::min(holders.size(), max_locks_per_request)))
     edge_keys.push_back(wait_edge_name(prefix(), holder));
   if (edge_keys.empty()) return std::nullopt;
 

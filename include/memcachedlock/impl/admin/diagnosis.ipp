@@ -49,7 +49,7 @@ void measure_round_trips(detail::Server& server, const Key& key, int rounds, Dia
   std::vector<std::chrono::nanoseconds> round_trip_times;
   for (int round = 0; round < rounds && Clock::now() < measure_until; ++round) {
     const auto request_sent_at = Clock::now();
-    (void)server.read_lock(key);
+    (void)server.records().read_lock(key);
     round_trip_times.emplace_back(Clock::now() - request_sent_at);
   }
   std::sort(round_trip_times.begin(), round_trip_times.end());
@@ -96,7 +96,7 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds max_wait{1};
   detail::Entry entry;
   entry.acquisition_id = detail::next_acquisition_id();
-  entry.notify_address = server.execute(key.text(), [&](detail::Connection& connection) {
+  entry.notify_address = server.sender().execute(key.text(), [&](detail::Connection& connection) {
     return server.notifier().socket().address(connection.peer());
   });
   detail::ThreadWaker waker;
@@ -138,7 +138,7 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   result.most_connections =
       std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
-  const auto metadata = server.read(unused_key).metadata;
+  const auto metadata = server.records().read(unused_key).metadata;
   result.used = metadata.has_value();
   if (metadata && metadata->parsed) {
     result.list = metadata->parsed->lists();
@@ -174,7 +174,7 @@ void check_other_connections(detail::Server& server, const Key& key) {
   for (int number = 0; number < connection_count; ++number) {
     detail::Server probe(server.address(), server.options());
     // The second read rules out that the item was evicted in the meantime.
-    if (!probe.read_lock(key).lock && server.read_lock(key).lock)
+    if (!probe.records().read_lock(key).lock && server.records().read_lock(key).lock)
       throw_unsuitable(server,
                        "sends connections to different nodes, like a load balancer, so locks do "
                        "not exclude each other; route each key to a single node");
@@ -185,7 +185,7 @@ void check_other_connections(detail::Server& server, const Key& key) {
 /// pipelined commands in order. A single write and read are rarely swapped, but a proxy that
 /// spreads a long series of appends over several connections almost always shuffles them.
 void check_writes(detail::Server& server) {
-  using Command = detail::Connection::Command;
+  using detail::Command;
   constexpr int attempts = 5;
   constexpr int append_count = 100;
   constexpr std::time_t ttl_seconds = 10;
@@ -217,8 +217,9 @@ void check_writes(detail::Server& server) {
     check_other_connections(server, key);
 
     // A release deletes an item by storing an empty value with an expiry in the past.
-    const bool was_deleted = server.compare_and_delete(key, item->cas) == detail::CasResult::done;
-    if (was_deleted && server.read_lock(key).lock)
+    const bool was_deleted =
+        server.records().compare_and_delete(key, item->cas) == detail::CasResult::done;
+    if (was_deleted && server.records().read_lock(key).lock)
       throw_unsuitable(server,
                        "keeps expired items, so a released key cannot be locked again; if it is a "
                        "proxy, use a route that does not rewrite TTLs");
@@ -299,7 +300,7 @@ std::string detail::find_storage_problem(const MemcachedClient& client,
                          server.name(), size);
     }
     if (item->cas.id == 0) throw_no_cas(server, key);
-    (void)server.compare_and_delete(key, item->cas);
+    (void)server.records().compare_and_delete(key, item->cas);
   }
   return {};
 } catch (const Error& error) {

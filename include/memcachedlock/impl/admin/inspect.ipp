@@ -182,7 +182,7 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
                                         const F& should_remove) {
   std::vector<std::string> holder_labels;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
-    const auto record = detail::parse_record(server.read_lock(key).lock);
+    const auto record = detail::parse_record(server.records().read_lock(key).lock);
     if (!record) break;
     const auto holder = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
       return record->holds(entry.acquisition_id) && should_remove(entry);
@@ -209,7 +209,7 @@ std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Ke
   constexpr int max_list_changes = 4;
   for (int tries = 0;; ++tries) {
     detail::Server& server = cluster.server_of(key);
-    const detail::Snapshot snapshot = server.read(key);
+    const detail::Snapshot snapshot = server.records().read(key);
     cluster.coordination().check(server, snapshot.metadata, key);
     if (&server != &cluster.server_of(key) && tries < max_list_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
@@ -306,21 +306,20 @@ std::optional<Key> key_of_second_replica(const std::string& prefix, std::string_
 /// Reads the keys' replicas of the given rank from `server`, and returns those that are held.
 std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Server& server,
                                    const std::vector<Key>& keys, int rank,
-                                   milliseconds limit = detail::Server::no_limit) {
+                                   milliseconds limit = detail::no_limit) {
   const std::string& prefix = cluster.options().prefix;
   std::vector<LockStatus> locks;
-  detail::for_each_chunk(
-      keys, detail::Server::max_locks_per_request, [&](std::span<const Key> chunk) {
-        std::vector<Key> replicas;
-        for (const Key& key : chunk) replicas.push_back(key.copy(prefix, rank));
-        const auto snapshots = server.read_all(replicas, limit);
-        for (std::size_t index = 0; index < chunk.size(); ++index) {
-          auto status = status_of(server, chunk[index], prefix, snapshots[index]);
-          if (!status) continue;
-          status->moves_to = destination_server_name(cluster, server, replicas[index]);
-          locks.push_back(*std::move(status));
-        }
-      });
+  detail::for_each_chunk(keys, detail::max_locks_per_request, [&](std::span<const Key> chunk) {
+    std::vector<Key> replicas;
+    for (const Key& key : chunk) replicas.push_back(key.copy(prefix, rank));
+    const auto snapshots = server.records().read_all(replicas, limit);
+    for (std::size_t index = 0; index < chunk.size(); ++index) {
+      auto status = status_of(server, chunk[index], prefix, snapshots[index]);
+      if (!status) continue;
+      status->moves_to = destination_server_name(cluster, server, replicas[index]);
+      locks.push_back(*std::move(status));
+    }
+  });
   return locks;
 }
 

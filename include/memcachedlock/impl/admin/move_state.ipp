@@ -56,7 +56,7 @@ bool lacks_cas(const ServerView& view) {
   if (view.versioned_metadata) return view.versioned_metadata->cas.id == 0;
 
   Server& server = *view.server;
-  const Statistics settings = server.execute({}, &Connection::read_settings);
+  const Statistics settings = server.sender().execute({}, &Connection::read_settings);
   if (const auto cas_setting = settings.find("cas_enabled"); cas_setting != settings.end()) {
     return cas_setting->second == "no";
   }

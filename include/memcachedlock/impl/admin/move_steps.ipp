@@ -210,7 +210,7 @@ std::uint64_t MoveSteps::compute_fencing_floor(const std::vector<ServerView*>& v
     const auto read_clock = [&](Connection& connection) {
       return view->server->clock_reader().read(connection);
     };
-    const auto time = view->server->execute({}, read_clock).time +
+    const auto time = view->server->sender().execute({}, read_clock).time +
                       (has_lost_metadata ? clock_resolution : max_clock_skew).count();
     highest_epoch = std::max(highest_epoch, ClockReading{.time = time}.incarnation());
   }

@@ -27,7 +27,7 @@ namespace memcachedlock::detail {
 void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   if (!was_hostname_repointed(server)) return;
   const std::string previous_address = server.incarnations()->last().address;
-  server.disconnect();
+  server.pools().disconnect();
   membership_tracker.throw_servers_differ(
       server, {},
       fmt::format(
@@ -180,7 +180,7 @@ void throw_metadata_reappeared(MembershipTracker& membership_tracker, Server& se
                                const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
   const bool was_name_repointed = server.incarnations()->running().size() > 1;
-  if (was_name_repointed) server.disconnect(server.incarnations()->last().id);
+  if (was_name_repointed) server.pools().disconnect(server.incarnations()->last().id);
   membership_tracker.throw_servers_differ(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
@@ -224,7 +224,7 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
     } catch (const Error&) {
       // Give up if the request took long to fail, so that the timeouts of several connections do
       // not add up.
-      if (server.is_slow_failure(Clock::now() - began)) throw;
+      if (server.sender().is_slow_failure(Clock::now() - began)) throw;
       continue;  // Clients cannot lock on a failing server either, so it is harmless.
     }
     if (incarnations.record_and_check_reappeared(snapshot.incarnation) ||
@@ -246,7 +246,7 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   const std::vector<Server*>& servers = membership.list->servers();
   if (std::ranges::none_of(servers, &Server::uses_hostname)) return false;
   // Reconnect first, in case this client's own DNS entries were the stale ones.
-  for (Server* const server : servers) server->disconnect();
+  for (Server* const server : servers) server->pools().disconnect();
   std::vector<PeerResponse> responses = read_all_metadata(servers, key);
   if (!are_only_names_swapped(responses, *membership.list)) return false;
   std::erase_if(responses, [](const PeerResponse& response) { return !response.metadata; });

@@ -45,7 +45,7 @@ Admission MetadataCoordination::prepare(Server& server, const Key& key, millisec
 
   // The server is new to this client, or stored a different list last time. Read its metadata
   // before writing, because an entry could disturb the clients that legitimately use the server.
-  Admission admission = admit(server, key, server.read(key), lease, guard);
+  Admission admission = admit(server, key, server.records().read(key), lease, guard);
   if (had_mismatch) membership_tracker_.mismatch_cache().clear();
   return admission;
 }
@@ -158,9 +158,10 @@ std::optional<milliseconds> MetadataCoordination::update_restart_tracker(
   const ServerMetadata& metadata = *latest_snapshot.metadata->parsed;
   std::optional<milliseconds> lost_lease_duration;
   const auto record_in_tracker = [&] {
-    const std::int64_t last_flush = tracker.needs_last_flush_time(metadata)
-                                        ? server.execute(key.text(), &Connection::read_last_flush)
-                                        : 0;
+    const std::int64_t last_flush =
+        tracker.needs_last_flush_time(metadata)
+            ? server.sender().execute(key.text(), &Connection::read_last_flush)
+            : 0;
     lost_lease_duration = tracker.observe(metadata, latest_snapshot.metadata->cas.id, lease,
                                           latest_snapshot.incarnation, Clock::now(), last_flush);
   };

@@ -23,7 +23,7 @@ void read_peer_metadata(PeerResponse& response, const Key& key, CallerKind calle
   } catch (const Unavailable& error) {
     response.error = error.what();
     // This read can do without the server, so later reads need not wait for it.
-    if (server.is_slow_failure(Clock::now() - began)) {
+    if (server.sender().is_slow_failure(Clock::now() - began)) {
       server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), caller);
     }
   } catch (const std::exception& error) {
@@ -63,7 +63,7 @@ std::vector<PeerResponse> read_all_metadata(const std::vector<Server*>& servers,
     try {
       // Check the circuit breaker on this thread. Whether a server is skipped depends on the
       // thread-local CallerScope, which the worker threads below do not have.
-      server->throw_if_skipped(key.text());
+      server->sender().throw_if_skipped(key.text());
       pending_responses.push_back(&responses.back());
     } catch (const Unavailable& error) {
       responses.back().error = error.what();

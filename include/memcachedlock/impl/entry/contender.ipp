@@ -130,7 +130,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
   Server& server = routed_lock().server();
   if (!entry_.writer().may_have_stored_entry() &&
       server.node_failures().skips_acquire(spec().key.item(), spec().is_fail_open()))
-    throw server.node_error(spec().key.text());
+    throw server.sender().node_error(spec().key.text());
 
   // Write nothing if the server is known to have restarted so recently that no lock may be granted.
   // A restart that we do not know about yet is detected later, from the response. Skip this check

@@ -95,7 +95,7 @@ void shorten_unconfirmed_holders(Server& server, const Key& key, Record record, 
     has_shortened_entry = true;
   }
   if (has_shortened_entry)
-    (void)server.compare_and_swap(key, &record, lifetime_that_keeps_expiry(record), cas);
+    (void)server.records().compare_and_swap(key, &record, lifetime_that_keeps_expiry(record), cas);
 }
 
 }  // namespace memcachedlock::detail

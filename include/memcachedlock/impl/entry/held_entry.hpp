@@ -197,9 +197,10 @@ struct BatchedRelease {
 /// Unavailable, ServerError.
 void release_together(std::span<BatchedRelease> releases);
 
-/// Sends the removals of up to Server::max_removals_per_packet entries at one server in one packet,
-/// and has a background thread verify them. Returns false if they were not sent. The caller must
-/// hold the mutex of each entry, and must have checked HeldEntry::can_release_without_waiting().
+/// Sends the removals of up to RecordStore::max_removals_per_packet entries at one server in one
+/// packet, and has a background thread verify them. Returns false if they were not sent. The caller
+/// must hold the mutex of each entry, and must have checked
+/// HeldEntry::can_release_without_waiting().
 [[nodiscard]] bool send_removals(std::span<HeldEntry* const> entries);
 
 }  // namespace memcachedlock::detail

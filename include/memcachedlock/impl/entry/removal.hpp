@@ -71,7 +71,7 @@ RemovalResult handle_removal(Server& server, const Key& key, const std::string& 
 /// if it is long. Has no effect if another client writes first.
 void clean_up_record(Server& server, const Key& key, Record record, const Cas& cas);
 /// Returns the write that clean_up_record() would send, which points to `key` and `record`.
-[[nodiscard]] std::optional<Server::Write> clean_up_request(const Key& key, Record& record,
-                                                            const Cas& cas);
+[[nodiscard]] std::optional<RecordWrite> clean_up_request(const Key& key, Record& record,
+                                                          const Cas& cas);
 
 }  // namespace memcachedlock::detail

@@ -18,7 +18,7 @@ Snapshot append_to_record(Server& server, const Key& key, std::string log_ops,
                           bool follows_read = false) {
   return write_record(server,
                       {.key = &key,
-                       .command = Server::Command::append,
+                       .command = Command::append,
                        .log_ops = std::move(log_ops),
                        .follows_read = follows_read},
                       KeyStats::of(key).has_many_holders());
@@ -58,7 +58,7 @@ class EntryRemover {
       const bool must_read_first = method == RemoveBy::read_and_append || is_best_effort();
       if (must_read_first && !has_entry_lasted_ && record_.holds(acquisition_id_)) {
         const auto outcome =
-            server_.allows_write_behind_read() ? append_behind_read() : read_record();
+            server_.records().allows_write_behind_read() ? append_behind_read() : read_record();
         if (outcome) return *outcome;
       }
       if (const auto outcome = remove_by_append()) return *outcome;
@@ -75,7 +75,7 @@ class EntryRemover {
   }
 
   std::optional<Release> delete_item() {
-    const CasResult result = server_.compare_and_delete(key_, cas_);
+    const CasResult result = server_.records().compare_and_delete(key_, cas_);
     if (result == CasResult::done) return Release::released;
     if (result == CasResult::absent && !may_have_removed_entry_) return Release::lost;
     if (result == CasResult::unknown) may_have_removed_entry_ = true;
@@ -88,7 +88,7 @@ class EntryRemover {
     const bool has_many_holders = KeyStats::of(key_).has_many_holders();
     const Snapshot snapshot = may_have_removed_entry_ || has_many_holders
                                   ? write_record(server_, {.key = &key_}, has_many_holders)
-                                  : server_.read_lock(key_);
+                                  : server_.records().read_lock(key_);
     auto current_record = parse_record(snapshot.lock);
     if (!current_record || !current_record->includes(acquisition_id_))
       return outcome_for_missing_entry(snapshot);
@@ -138,12 +138,12 @@ class EntryRemover {
   std::optional<Release> rewrite_without_entry() {
     Record record_without_entry = record_;
     record_without_entry.remove(acquisition_id_);
-    if (server_.compare_and_swap(key_, &record_without_entry,
-                                 lifetime_that_keeps_expiry(record_without_entry),
-                                 cas_) != CasResult::done)
+    if (server_.records().compare_and_swap(key_, &record_without_entry,
+                                           lifetime_that_keeps_expiry(record_without_entry),
+                                           cas_) != CasResult::done)
       return std::nullopt;
 
-    const Snapshot snapshot_after_rewrite = server_.read(key_);
+    const Snapshot snapshot_after_rewrite = server_.records().read(key_);
     if (const auto remaining_record = parse_record(snapshot_after_rewrite.lock))
       server_.notifier().notify_holders(*remaining_record, snapshot_after_rewrite);
     return Release::released;
@@ -210,14 +210,14 @@ RemovalResult handle_removal(Server& server, const Key& key, const std::string& 
   return {is_proven ? was_already_gone : unknown, std::move(current)};
 }
 
-std::optional<Server::Write> clean_up_request(const Key& key, Record& record, const Cas& cas) {
+std::optional<RecordWrite> clean_up_request(const Key& key, Record& record, const Cas& cas) {
   const bool is_empty = record.entries.empty();
   if (!is_empty && !record.needs_compaction()) return std::nullopt;
-  return Server::Write{.key = &key,
-                       .command = is_empty ? Server::Command::remove : Server::Command::cas,
-                       .record = is_empty ? nullptr : &record,
-                       .lifetime = lifetime_that_keeps_expiry(record),
-                       .cas = cas};
+  return RecordWrite{.key = &key,
+                     .command = is_empty ? Command::remove : Command::cas,
+                     .record = is_empty ? nullptr : &record,
+                     .lifetime = lifetime_that_keeps_expiry(record),
+                     .cas = cas};
 }
 
 void clean_up_record(Server& server, const Key& key, Record record, const Cas& cas) {
@@ -225,8 +225,8 @@ void clean_up_record(Server& server, const Key& key, Record record, const Cas& c
   if (!write) return;
   // compare_and_swap() is cheaper, but needs exclusive use of a connection. While all connections
   // are in use, send a request that can be batched with those of other threads instead.
-  if (server.is_busy()) return (void)server.write_and_read(*write);
-  (void)server.compare_and_swap(key, write->record, write->lifetime, cas);
+  if (server.records().is_busy()) return (void)server.records().write_and_read(*write);
+  (void)server.records().compare_and_swap(key, write->record, write->lifetime, cas);
 }
 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,

@@ -118,26 +118,26 @@ Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_reque
   handoff.acquisition_id = acquisition_id;
   handoff.started = Clock::now();
   handoff.lease = lock_request.lease;
-  Server::Write write{
+  RecordWrite write{
       .key = &held_entry.lock->key, .cas = held_entry.cas, .may_be_stored = &was_stored};
   if (held_entry.record.entries.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
     record.hold = hold_stats;
-    write.command = Server::Command::cas;
+    write.command = Command::cas;
     write.record = &record;
     write.lifetime = record_lifetime_for_new_lease(acquisition_id, lock_request);
     handoff.did_set_item_ttl = true;
-    handoff.snapshot = server.write_and_read(write);
+    handoff.snapshot = server.records().write_and_read(write);
     handoff.end = record.entries.front().end;
     if (handoff.snapshot.matches_sent_value) handoff.record = std::move(record);
   } else {
     Entry entry = entry_of(lock_request, acquisition_id);
     entry.end = expiry_filled_at_send;
-    write.command = Server::Command::append;
+    write.command = Command::append;
     write.wait = entry.lease;
     append_handoff_op(write.log_ops, held_entry.acquisition_id, entry);
     if (hold_stats.typical.count() != 0) append_hold_stats_op(write.log_ops, hold_stats);
-    handoff.snapshot = server.write_and_read(write);
+    handoff.snapshot = server.records().write_and_read(write);
     handoff.end = handoff.snapshot.end;
   }
   if (!handoff.record) handoff.record = parse_record(handoff.snapshot.lock);

@@ -189,8 +189,8 @@ void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* server_
   if (server_without_entry != nullptr)
     return add_entry_at_server(*server_without_entry, renewed_entry);
   const RoutedLock& lock = renewed_entry.held_entry.lock;
-  (void)lock->cluster->coordination().admit(lock.server(), lock->key, lock.server().read(lock->key),
-                                            length, RestartGuard::off);
+  (void)lock->cluster->coordination().admit(
+      lock.server(), lock->key, lock.server().records().read(lock->key), length, RestartGuard::off);
 }
 
 /// Adds an entry at `second_home_server`, the key's other server during a server list change. The
@@ -349,7 +349,7 @@ bool JointEntries::renew_entry(RenewedEntry& renewed_entry, milliseconds length,
     std::unique_lock guard(renewed_entry.held_entry.mutex);
     if (kind == RenewalKind::lease) length = lease_.renewal_policy().next_length();
     Renewal renewal{&renewed_entry, LeaseRenewal(renewed_entry.held_entry, length, kind)};
-    renew_in_shared_round_trips({&renewal}, Server::no_limit, max_tries);
+    renew_in_shared_round_trips({&renewal}, no_limit, max_tries);
     guard.unlock();
 
     if (!renewed_entry.held_entry.is_needed.load()) return true;

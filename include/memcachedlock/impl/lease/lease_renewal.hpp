@@ -30,7 +30,7 @@ class LeaseRenewal {
         lease_length_(lease),
         is_reservation_(kind == RenewalKind::reservation) {}
 
-  [[nodiscard]] Server::Write next_request();
+  [[nodiscard]] RecordWrite next_request();
   enum class Verdict {
     /// Send next_request() again, for example because of a write conflict or because the item
     /// expires too early.
@@ -71,8 +71,8 @@ class LeaseRenewal {
   /// rewrite of the whole record can raise the stored duration.
   [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
   [[nodiscard]] WriteMethod write_method_for_retry(const Entry& entry);
-  [[nodiscard]] Server::Write append_request(const Entry& entry) const;
-  [[nodiscard]] Server::Write rewrite_request();
+  [[nodiscard]] RecordWrite append_request(const Entry& entry) const;
+  [[nodiscard]] RecordWrite rewrite_request();
 
   HeldEntry* held_entry_;
   std::chrono::milliseconds lease_length_;

@@ -20,7 +20,7 @@ using std::chrono::milliseconds;
 /// - A rewrite is preferred if the log needs compaction, the item expires soon, or the duration
 ///   stored in the entry does not cover the lease. After a conflict, an append is used instead.
 /// - In all other cases, the renewal appends.
-Server::Write LeaseRenewal::next_request() {
+RecordWrite LeaseRenewal::next_request() {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
   // Start with a plain read if there are unacknowledged writes. A renewal recognizes its own write
@@ -67,9 +67,9 @@ LeaseRenewal::WriteMethod LeaseRenewal::write_method_for_retry(const Entry& entr
                                                                       : WriteMethod::append;
 }
 
-Server::Write LeaseRenewal::append_request(const Entry& entry) const {
-  Server::Write request{
-      .key = &held_entry_->lock->key, .command = Server::Command::append, .wait = lease_length_};
+RecordWrite LeaseRenewal::append_request(const Entry& entry) const {
+  RecordWrite request{
+      .key = &held_entry_->lock->key, .command = Command::append, .wait = lease_length_};
   const bool has_bounded_flag = lease_length_ <= entry.lease;
   if (is_reservation_) {
     append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, expiry_filled_at_send,
@@ -83,13 +83,13 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
   return request;
 }
 
-Server::Write LeaseRenewal::rewrite_request() {
+RecordWrite LeaseRenewal::rewrite_request() {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
-  Server::Write request{.key = &held_entry.lock->key,
-                        .command = Server::Command::cas,
-                        .record = &sent_record_,
-                        .cas = held_entry.cas};
+  RecordWrite request{.key = &held_entry.lock->key,
+                      .command = Command::cas,
+                      .record = &sent_record_,
+                      .cas = held_entry.cas};
   const milliseconds min_ttl =
       is_reservation_ ? lease_length_ : min_item_ttl(*held_entry.lock, lease_length_);
   request.lifetime = {held_entry.acquisition_id, lease_length_, item_ttl_with_margin(min_ttl)};

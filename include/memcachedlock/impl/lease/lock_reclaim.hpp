@@ -23,7 +23,7 @@ class LockReclaim {
  public:
   /// The maximum number of entries per request. Each request also reads one more item (`^granted`),
   /// which shows whether the server has granted any lock since the restart or flush.
-  static constexpr std::size_t max_batch_size = Server::max_locks_per_request - 1;
+  static constexpr std::size_t max_batch_size = max_locks_per_request - 1;
 
   explicit LockReclaim(HeldEntry& entry) : held_entry_(&entry) {}
 
@@ -48,7 +48,7 @@ class LockReclaim {
     write_token
   };
 
-  [[nodiscard]] Server::Write next_request();
+  [[nodiscard]] RecordWrite next_request();
   void handle_response(const Snapshot& snapshot, bool has_server_granted_lock);
   void handle_own_entry(Record record, const Snapshot& snapshot, bool has_server_granted_lock);
   /// Chooses how to write the entry, given the state of the item in `snapshot`.

@@ -62,7 +62,7 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds timeout) {
   constexpr int max_rounds = 12;
   for (int round = 0; round < max_rounds; ++round) {
     std::vector<LockReclaim*> pending;
-    std::vector<Server::Write> requests;
+    std::vector<RecordWrite> requests;
     for (LockReclaim& reclaim : reclaims) {
       if (reclaim.outcome_ != Outcome::unknown) continue;
       pending.push_back(&reclaim);
@@ -74,7 +74,7 @@ void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds timeout) {
     // after a restart or flush creates. If it is absent, no new lock was granted before our writes.
     requests.push_back({.key = &granted_marker});
     const std::vector<Snapshot> snapshots =
-        first_lock.server().write_and_read_all(requests, timeout);
+        first_lock.server().records().write_and_read_all(requests, timeout);
     const bool has_server_granted_lock = marker_shows_grant(snapshots.back());
     for (std::size_t index = 0; index < pending.size(); ++index)
       pending[index]->handle_response(snapshots[index], has_server_granted_lock);
@@ -104,17 +104,17 @@ Entry LockReclaim::entry_to_write() const {
   return entry;
 }
 
-Server::Write LockReclaim::next_request() {
+RecordWrite LockReclaim::next_request() {
   HeldEntry& held_entry = *held_entry_;
   held_entry.mutex.assert_held();
-  Server::Write write{.key = &held_entry.lock->key, .incarnation = cache_generation_.incarnation};
+  RecordWrite write{.key = &held_entry.lock->key, .incarnation = cache_generation_.incarnation};
   const milliseconds remaining = time_left();
   switch (step_) {
     case Step::create_record:
     case Step::replace_record:
       sent_record_ = Record();
       sent_record_.entries = {entry_to_write()};
-      write.command = step_ == Step::create_record ? Server::Command::add : Server::Command::cas;
+      write.command = step_ == Step::create_record ? Command::add : Command::cas;
       write.cas = replaced_record_cas_;
       write.record = &sent_record_;
       write.lifetime = {
@@ -124,20 +124,20 @@ Server::Write LockReclaim::next_request() {
       held_entry.was_rewritten_after_restart = true;
       break;
     case Step::append_entry:
-      write.command = Server::Command::append;
+      write.command = Command::append;
       append_compacted_entry(write.log_ops, entry_to_write());
       held_entry.is_reclaiming.store(true);
       held_entry.was_rewritten_after_restart = true;
       break;
     case Step::extend_item_expiry:
       sent_record_ = held_entry.record;
-      write.command = Server::Command::cas;
+      write.command = Command::cas;
       write.record = &sent_record_;
       write.lifetime.item = item_ttl_with_margin(remaining);
       write.cas = held_entry.cas;
       break;
     case Step::write_token:
-      write.command = Server::Command::append;
+      write.command = Command::append;
       append_fence_op(write.log_ops, held_entry.acquisition_id, held_entry.fence);
       break;
     case Step::read:
@@ -271,7 +271,7 @@ Release release_after_reclaim(HeldEntry& held_entry, bool is_exposed) {
 
   LockReclaim reclaim(held_entry);
   try {
-    LockReclaim::run({&reclaim, 1}, Server::no_limit);
+    LockReclaim::run({&reclaim, 1}, no_limit);
   } catch (const Error&) {
     if (held_entry.is_reclaiming.load()) throw;
   }

@@ -26,8 +26,8 @@ std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& i
     if (!admission.is_admitted || lease.was_lost()) return;
     Server& server = renewed_entry.held_entry.lock.server();
     const Key& key = lease.spec().key;
-    if (may_have_missed_restart &&
-        metadata_id_of(server.read(key).metadata) != renewed_entry.held_entry.home.metadata_id())
+    if (may_have_missed_restart && metadata_id_of(server.records().read(key).metadata) !=
+                                       renewed_entry.held_entry.home.metadata_id())
       return lease.mark_lost();
 
     admission = lease.spec().cluster->coordination().prepare(server, key, inner.options.timeout,

@@ -36,7 +36,7 @@ struct ReleaseConditions {
 /// flight, but it does not outweigh a handoff.
 inline bool prefers_batch(std::span<const PlannedRelease> keys, ReleaseConditions server) {
   if (server.has_failed_node) return false;
-  if (server.allows_large_batches && keys.size() > Server::max_locks_per_request) return true;
+  if (server.allows_large_batches && keys.size() > max_locks_per_request) return true;
   const auto count = [&](KeyUse use) {
     return std::ranges::count(keys, use, &PlannedRelease::use);
   };

@@ -32,7 +32,7 @@ constexpr milliseconds grant_confirmation_delay{50};
 
 /// Rewrites the first record in the responses that has accumulated too many obsolete log
 /// operations. Handles only one record, because other renewals are blocked in the meantime.
-void compact_first_oversized_record(Server& server, std::span<const Server::Write> requests,
+void compact_first_oversized_record(Server& server, std::span<const RecordWrite> requests,
                                     std::span<const Snapshot> snapshots, milliseconds timeout) {
   for (std::size_t index = 0; index < snapshots.size(); ++index) {
     if (should_compact(snapshots[index].lock))
@@ -68,11 +68,11 @@ void renew_in_shared_round_trips(std::vector<Renewal*> pending, milliseconds tim
                                  int max_round_trips) {
   for (int tries = 0; tries < max_round_trips && !pending.empty(); ++tries) {
     const auto sent_at = Clock::now();
-    std::vector<Server::Write> requests;
+    std::vector<RecordWrite> requests;
     requests.reserve(pending.size());
     for (Renewal* renewal : pending) requests.push_back(renewal->requests.next_request());
     Server& server = pending.front()->entry->held_entry.lock.server();
-    std::vector<Snapshot> snapshots = server.write_and_read_all(requests, timeout);
+    std::vector<Snapshot> snapshots = server.records().write_and_read_all(requests, timeout);
     parse_hot_key_logs(requests, snapshots);
 
     std::vector<Renewal*> renewals_to_reclaim;
@@ -144,7 +144,7 @@ struct RenewedEntry::BackgroundRenewal {
                                                                              entry.until.load());
     if (verdict == Verdict::send) return false;
     error = text_or_out_of_memory(
-        [&] { return std::string(server.node_error(entry.lock->key.text()).what()); });
+        [&] { return std::string(server.sender().node_error(entry.lock->key.text()).what()); });
     should_report_error = verdict == Verdict::node_has_failed;
     return true;
   }
@@ -206,8 +206,8 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 /// aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();
-  return std::max(needs_small_batch ? 1.0 / Server::max_locks_per_request : 0.0,
-                  Server::batch_share(held_entry.lock->key));
+  return std::max(needs_small_batch ? 1.0 / max_locks_per_request : 0.0,
+                  RecordStore::batch_share(held_entry.lock->key));
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under

@@ -189,7 +189,7 @@ bool SingleLease::may_renew(RenewalKind kind) const {
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   const RenewalScope renewal_scope;
   if (calls.size() > 1) {
-    for_each_chunk(calls, Server::max_locks_per_request, [&](std::span<RenewalCall> chunk) {
+    for_each_chunk(calls, max_locks_per_request, [&](std::span<RenewalCall> chunk) {
       try {
         renew_in_one_request(chunk, kind);
       } catch (const NodeUnavailable&) {
@@ -235,7 +235,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
     }
   }
 
-  renew_in_shared_round_trips(std::move(batched_renewals), Server::no_limit, max_tries);
+  renew_in_shared_round_trips(std::move(batched_renewals), no_limit, max_tries);
   for (std::size_t index = 0; index < calls.size(); ++index) {
     calls[index].was_renewed = renewals[index].outcome == RenewalOutcome::done;
   }

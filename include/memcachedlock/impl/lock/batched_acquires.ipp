@@ -125,7 +125,7 @@ void BatchedAcquires::begin_wait(std::size_t index, Server& first_server) noexce
   starts_new_series_ = true;
   // After repeated waits, windows start small. Otherwise each contended key would cost a write to
   // all later keys.
-  if (std::exchange(has_waited_, true)) window_size_ = Server::max_locks_per_request;
+  if (std::exchange(has_waited_, true)) window_size_ = max_locks_per_request;
 }
 
 void BatchedAcquires::reset(Server& first_server) noexcept {

@@ -65,7 +65,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   // lease duration by the number of requests, so that the first key does not expire before the last
   // one is acquired.
   const auto acquire_request_count =
-      static_cast<int>((keys.size() - 1) / Server::max_locks_per_request + 1);
+      static_cast<int>((keys.size() - 1) / max_locks_per_request + 1);
   if (first_lease.is_provisional) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();

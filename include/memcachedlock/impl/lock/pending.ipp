@@ -46,7 +46,7 @@ void bypass_server_if_slow(const RoutedLock& contended_lock) {
   const bool sheds_load = contended_lock->is_fail_open() && contended_lock->options.max_pending > 0;
   if (!sheds_load || !server.is_slow() || !contended_lock.is_slowed_by_server()) return;
 
-  server.open_breaker(
+  server.sender().open_breaker(
       CircuitBreaker::State::slow,
       Unavailable(
           fmt::format("{} responds too slowly for the queue of \"{}\": a round trip takes {} ms",

@@ -22,7 +22,7 @@ class ReadAheadTask final : public Scheduler::Task {
     try {
       std::vector<Key> keys;
       for (const RoutedLock& lock : locks_) keys.push_back(lock->key);
-      const std::vector<Snapshot> snapshots = locks_.front().server().read_all(keys);
+      const std::vector<Snapshot> snapshots = locks_.front().server().records().read_all(keys);
       for (std::size_t index = 0; index < snapshots.size(); ++index) {
         if (const auto record = parse_record(snapshots[index].lock))
           (void)observe_entries(locks_[index], *record, Clock::now());
@@ -43,13 +43,13 @@ class ReadAheadTask final : public Scheduler::Task {
 /// it would wait one lease duration per key. Reading the later keys now, in the background, starts
 /// all of these timers together.
 ///
-/// `keys` starts with the key being waited for. At most Server::max_locks_per_request keys are
+/// `keys` starts with the key being waited for. At most max_locks_per_request keys are
 /// read.
 inline void read_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replica_count = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> locks_by_server;
-  for (std::size_t index = 1;
-       index < keys.size() * replica_count && index <= Server::max_locks_per_request; ++index) {
+  for (std::size_t index = 1; index < keys.size() * replica_count && index <= max_locks_per_request;
+       ++index) {
     const SharedSpec& key = keys[index / replica_count];
     const RoutedLock lock(replica_count > 1 ? key->replica(index % replica_count, RestartGuard::off)
                                             : key);

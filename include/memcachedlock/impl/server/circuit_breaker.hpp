@@ -5,9 +5,10 @@
 // server has recovered.
 //
 // Server consults the breaker before each request, and reports most failures through
-// Server::open_breaker(), which ignores those of fail-closed callers. Only read_peer_metadata() in
-// cluster/other_servers.ipp opens the breaker directly, for any caller. Fail-open and quorum
-// callers start a background task that sends the probes (cluster/server_poller.ipp).
+// RequestSender::open_breaker(), which ignores those of fail-closed callers. Only
+// read_peer_metadata() in cluster/other_servers.ipp opens the breaker directly, for any caller.
+// Fail-open and quorum callers start a background task that sends the probes
+// (cluster/server_poller.ipp).
 #pragma once
 
 #include <atomic>

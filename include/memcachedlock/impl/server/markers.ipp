@@ -18,7 +18,7 @@ Snapshot write_and_read_marker(Server& server, Connection::Write write, std::str
                                std::uint64_t incarnation = 0) {
   const std::string item_key = server.options().prefix + std::string(write.key);
   write.key = item_key;
-  return server.execute(key, [&](Connection& connection) {
+  return server.sender().execute(key, [&](Connection& connection) {
     server.clock_reader().read_if_unchecked(connection);
     return connection.write_and_read(
         incarnation == connection.incarnation() ? write : Connection::Write{.key = item_key});
@@ -36,13 +36,12 @@ void update_marker(Server& server, std::string_view key, std::string_view name,
   for (int tries = 0; tries < max_tries; ++tries) {
     const std::optional<MarkerValue> new_value = compute_new_value(parse_marker(snapshot));
     if (!new_value) return;
-    snapshot = write_and_read_marker(
-        server,
-        {.key = name,
-         .command = snapshot.lock ? Server::Command::cas : Server::Command::add,
-         .value = new_value->encode(),
-         .cas = snapshot.lock ? snapshot.lock->cas : Cas{}},
-        key, snapshot.incarnation);
+    snapshot = write_and_read_marker(server,
+                                     {.key = name,
+                                      .command = snapshot.lock ? Command::cas : Command::add,
+                                      .value = new_value->encode(),
+                                      .cas = snapshot.lock ? snapshot.lock->cas : Cas{}},
+                                     key, snapshot.incarnation);
     // Stop on success, or if the marker is missing because a full server did not store it.
     if (snapshot.matches_sent_value || !snapshot.lock) return;
   }
@@ -56,7 +55,7 @@ bool write_granted_marker(Server& server, std::string_view key, const Admission&
   const CacheGeneration& cache_generation = admission.cache_generation;
   const std::string marker_text = granted_marker_text(cache_generation.metadata_id);
   const Connection::Write write{.key = granted_marker_name,
-                                .command = Server::Command::append_or_add,
+                                .command = Command::append_or_add,
                                 .log_ops = marker_text,
                                 .value = marker_text};
   if (write_and_read_marker(server, write, key, cache_generation.incarnation).incarnation !=

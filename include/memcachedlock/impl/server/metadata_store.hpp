@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 
 /// Reads the server metadata. `key` appears only in errors.
 Snapshot read_metadata(Server& server, std::string_view key,
-                       std::chrono::milliseconds limit = Server::no_limit);
+                       std::chrono::milliseconds limit = no_limit);
 /// A callback that returns the metadata to write, or nullopt to leave it unchanged. `created_at` is
 /// an upper bound on the server's current time.
 using MetadataFactory = std::function<std::optional<ServerMetadata>(const ClockReading& reading,

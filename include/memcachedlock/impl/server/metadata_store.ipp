@@ -12,8 +12,6 @@ namespace memcachedlock::detail {
 namespace {
 
 using std::chrono::milliseconds;
-using Command = Connection::Command;
-
 constexpr std::time_t no_expiry = 0;
 
 /// Raises the fencing epoch and the longest lease in the legacy epoch item, which earlier library
@@ -47,7 +45,7 @@ Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit)
     server.clock_reader().read_if_unchecked(connection);
     return connection.write_and_read({.key = metadata_key}, metadata_key);
   };
-  return server.execute(key, read, limit);
+  return server.sender().execute(key, read, limit);
 }
 
 Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make_metadata,
@@ -57,7 +55,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
   const std::string legacy_epoch_key = Key::epoch_item(server.options().prefix);
   const std::string flushes_key = flush_count_key(server.options().prefix);
   bool is_writing_metadata = false;
-  Snapshot result = server.execute(key, [&](Connection& connection) {
+  Snapshot result = server.sender().execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
     // First create or read the legacy epoch item, in which earlier library versions keep their
@@ -109,7 +107,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
 }
 
 void remove_metadata(Server& server, std::string_view key) {
-  server.execute(key, [&](Connection& connection) {
+  server.sender().execute(key, [&](Connection& connection) {
     connection.remove(Key::server_item(server.options().prefix));
     return 0;
   });
@@ -126,7 +124,7 @@ void throw_metadata_not_stored(Server& server, const Key& key) try {
   throw_out_of_memory(server, key);
 } catch (const ServerError& error) {
   // Open the breaker, because otherwise every call would try to initialize the server again.
-  server.open_breaker(CircuitBreaker::State::refusing, error);
+  server.sender().open_breaker(CircuitBreaker::State::refusing, error);
   throw;
 }
 
@@ -191,7 +189,7 @@ void throw_no_cas(Server& server, const Key& key) {
                                       server.name()),
                           key.text(), server.name());
   // Open the breaker, because otherwise every call would try to initialize the server again.
-  server.open_breaker(CircuitBreaker::State::refusing, error);
+  server.sender().open_breaker(CircuitBreaker::State::refusing, error);
   throw ServerError(error);
 }
 

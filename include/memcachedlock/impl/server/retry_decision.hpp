@@ -13,7 +13,7 @@ struct FailedAttempt {
   bool is_reused_connection = false;
   bool has_unanswered_write = false;  ///< See Connection::has_unanswered_write().
   bool has_untried_password = false;  ///< See Password.
-  bool is_slow = false;               ///< See Server::is_slow_failure().
+  bool is_slow = false;               ///< See RequestSender::is_slow_failure().
   /// False if a slow server may merely have exceeded the shortened timeout of a background request.
   bool had_time_to_connect = true;
   /// Whether another connection got a response during the wait, or during its second half if no

@@ -50,7 +50,7 @@ class RoundTripTimes {
   }
   void record_error_response() noexcept { unresponsive_since_.store({}, relaxed); }
   /// Records that a request sent at `began` has just completed. Only requests of foreground threads
-  /// (see Server::is_foreground_thread()) update smoothed() and last_response_at().
+  /// (see is_foreground_thread()) update smoothed() and last_response_at().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
     const auto silent_since = unresponsive_since_.exchange({}, relaxed);

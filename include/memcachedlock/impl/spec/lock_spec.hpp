@@ -215,7 +215,7 @@ class RoutedLock {
   /// Throws if the server's circuit breaker is open. Call this before locking an entry's mutex in
   /// order to fail fast, because a renewal may hold that mutex while it waits for the unresponsive
   /// server.
-  void throw_if_skipped() const { server_->throw_if_skipped(spec_->key.text()); }
+  void throw_if_skipped() const { server_->sender().throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
   void notify(Event event) const noexcept {
     if (!spec_->cluster->options().observer) return;

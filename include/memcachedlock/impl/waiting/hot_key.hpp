@@ -20,14 +20,14 @@
 
 namespace memcachedlock::detail {
 
-/// Like Server::write_and_read(), but a request for a key with many concurrent holders is batched
-/// with those of other threads.
-Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
+/// Like RecordStore::write_and_read(), but a request for a key with many concurrent holders is
+/// batched with those of other threads.
+Snapshot write_record(Server& server, const RecordWrite& write, bool expects_many_holders);
 
 /// Parses the records of hot keys in `found`, the responses to `writes`, and stores the result in
 /// Item::parsed. Each key's record is parsed only once, and all responses for that key share the
 /// result.
-void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found);
+void parse_hot_key_logs(std::span<const RecordWrite> writes, std::span<Snapshot> found);
 
 /// Returns whether parse_hot_key_logs() has parsed the item and its log needs compaction.
 [[nodiscard]] bool should_compact(const std::optional<Item>& item);

@@ -21,7 +21,7 @@ namespace {
 using std::chrono::milliseconds;
 
 struct HotKeyWrite {
-  const Server::Write& write;
+  const RecordWrite& write;
   Snapshot found = {};
   [[nodiscard]] static std::size_t size() noexcept { return 1; }
 };
@@ -36,23 +36,23 @@ struct HotKeyBatcher {
 
 void send_hot_key_writes(Server& server, HotKeyBatcher& batcher,
                          std::span<HotKeyWrite* const> batched_writes) {
-  std::vector<Server::Write> writes;
+  std::vector<RecordWrite> writes;
   writes.reserve(batched_writes.size());
   for (const HotKeyWrite* const batched_write : batched_writes) {
     // The lock may have reached its maximum number of holders and waiters since this write was
     // prepared. A write that would add another one is then replaced by a read.
     const bool adds_entry = batched_write->write.becomes_read_on_retry;
     const bool would_overfill_record = adds_entry && batcher.entry_count++ >= max_record_entries;
-    writes.push_back(would_overfill_record ? Server::Write{.key = batched_write->write.key}
+    writes.push_back(would_overfill_record ? RecordWrite{.key = batched_write->write.key}
                                            : batched_write->write);
   }
-  std::vector<Snapshot> found = server.write_and_read_all(writes);
+  std::vector<Snapshot> found = server.records().write_and_read_all(writes);
   batcher.last_response_at = Clock::now();
   parse_hot_key_logs(writes, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
   batcher.entry_count = is_parsed ? item->parsed->record->entries.size() : 0;
-  if (should_compact(item) && compact_log(server, *writes.back().key, *item, Server::no_limit)) {
+  if (should_compact(item) && compact_log(server, *writes.back().key, *item, no_limit)) {
     Record& record = *item->parsed->record;
     // All threads in this batch share the parsed record. Update its count of log operations to
     // reflect the compaction, so that they do not compact the log again.
@@ -68,8 +68,9 @@ bool log_needs_compaction(const std::optional<Record>& record) {
 
 }  // namespace
 
-Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders) {
-  if (!expects_many_holders || !Server::is_foreground_thread()) return server.write_and_read(write);
+Snapshot write_record(Server& server, const RecordWrite& write, bool expects_many_holders) {
+  if (!expects_many_holders || !is_foreground_thread())
+    return server.records().write_and_read(write);
   const NoCancellation no_cancellation;
   const EventBuffer
       event_buffer;  // Defer observer calls, because an observer may write to the same key.
@@ -85,10 +86,10 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
                         &batcher->last_response_at};
   if (batcher->writers.run(own_write, OptimizeFor::latency, limit, send))
     return std::move(own_write.found);
-  return server.write_and_read(write);
+  return server.records().write_and_read(write);
 }
 
-void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found) {
+void parse_hot_key_logs(std::span<const RecordWrite> writes, std::span<Snapshot> found) {
   for (std::size_t first = 0; first < writes.size(); ++first) {
     const Key& key = *writes[first].key;
     const std::optional<Item>& item = found[first].lock;
@@ -114,13 +115,13 @@ bool compact_log(Server& server, const Key& key, const Item& item, milliseconds 
   std::optional<Record> record = item.parsed->record;
   Cas cas = item.cas;
   for (int attempt = 0; attempt < max_attempts && Clock::now() < deadline; ++attempt) {
-    const Server::Write rewrite{.key = &key,
-                                .command = Server::Command::cas,
-                                .record = &*record,
-                                .lifetime = lifetime_for_longest_lease(*record),
-                                .cas = cas};
-    const Snapshot response =
-        server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(deadline - Clock::now()));
+    const RecordWrite rewrite{.key = &key,
+                              .command = Command::cas,
+                              .record = &*record,
+                              .lifetime = lifetime_for_longest_lease(*record),
+                              .cas = cas};
+    const Snapshot response = server.records().write_and_read(
+        rewrite, std::chrono::ceil<milliseconds>(deadline - Clock::now()));
     if (response.matches_sent_value || !response.lock) return true;
     record = Record::parse(response.lock->value);
     if (!log_needs_compaction(record)) return true;

@@ -1,0 +1,165 @@
+// RecordStore reads and writes the records on one memcached.
+//
+// A record is the value of a lock's item, and lists its holders and waiters as entries. A log op is
+// a small change that is appended to a record.
+#pragma once
+
+#include <algorithm>
+#include <span>
+#include <vector>
+
+#include "../connection/combiner.hpp"
+#include "../wire/record.hpp"
+#include "clock_reader.hpp"
+#include "memcachedlock/key.hpp"
+#include "request_sender.hpp"
+
+namespace memcachedlock::detail {
+
+/// How many locks fit into one request, however long their keys are.
+constexpr std::size_t max_locks_per_request = 32;
+
+using Command = Connection::Command;
+
+/// A write to one lock's item. Some values are known only when the write is sent, so
+/// prepare_write() fills them in then. It sets the lease and item expiry in `record`. In
+/// `log_ops`, it replaces the placeholder expiry_filled_at_send with the entry's expiry time, and
+/// address_filled_at_send with this process's notification address.
+struct RecordWrite {
+  const Key* key = nullptr;
+  Command command = Command::read;
+  std::string log_ops = {};           ///< the text to `append`; a retry may append it twice
+  std::chrono::milliseconds wait{0};  ///< time until the entry in `log_ops` expires
+  Record* record = nullptr;           ///< the item's new value, for `add` and `cas`
+  Lifetime lifetime = {};             ///< how long `record` and its holder's lease must last
+  Cas cas = {};
+  /// If not 0, identifies the run of memcached that the write is meant for. The write becomes a
+  /// read if the server has restarted since.
+  std::uint64_t incarnation = 0;
+  /// If not null, the flag is set to true just before the write is sent. If the request then
+  /// fails, the caller knows that the server may have stored an entry that must be removed.
+  bool* may_be_stored = nullptr;
+  /// Turns a retry of this write into a read. A write that joins the lock's queue needs this. Its
+  /// first attempt may have added an entry that has since been removed, and a retry would add it
+  /// again.
+  bool becomes_read_on_retry = false;
+  /// See ItemWrite::follows_read. Requires allows_write_behind_read().
+  bool follows_read = false;
+};
+
+/// Turns writes into memcached commands. While all foreground connections are in use, the requests
+/// of several threads queue up and are sent in batches. Throws like RequestSender. Thread-safe.
+class RecordStore {
+ public:
+  /// Keeps references to its arguments.
+  RecordStore(const std::string& name, const ClientOptions& options, ServerPools& pools,
+              RequestSender& sender, RequestHistory history, ClockReader& clock_reader,
+              PerProcess<ProcessWideState>& process_wide_state);
+
+  /// Returns the fraction of one request's capacity that this key uses. Keys fit into one request
+  /// if their fractions add up to at most 1.
+  [[nodiscard]] static double batch_share(const Key& key) noexcept;
+  /// Whether an acquire or a release may exceed `max_locks_per_request`. A proxy may forward the
+  /// keys of a batch one by one, and fails the whole batch if one node is down.
+  [[nodiscard]] bool allows_large_batches() const noexcept {
+    return !options_.best_effort && options_.protocol == Protocol::text;
+  }
+  /// Whether RecordWrite::follows_read may be used. A proxy may reorder the two commands, or report
+  /// the write's failure as the response to the next request.
+  [[nodiscard]] bool allows_write_behind_read() const noexcept {
+    return !options_.best_effort && options_.protocol == Protocol::text;
+  }
+  /// Returns how many of `elements` fit into one request, given the key of each.
+  template <class Elements, class KeyOf>
+  [[nodiscard]] std::size_t batch_size(const Elements& elements, const KeyOf& key_of) const {
+    if (!allows_large_batches()) return max_locks_per_request;
+    double largest_share = 1.0 / Connection::max_keys;
+    for (const auto& element : elements)
+      largest_share = std::max(largest_share, batch_share(key_of(element)));
+    return static_cast<std::size_t>(1 / largest_share);
+  }
+
+  /// Performs the write, and returns the lock's item and the server metadata as they are afterward.
+  /// Only reads if the server may have restarted since `cas` was read, because that CAS id is no
+  /// longer valid.
+  Snapshot write_and_read(const RecordWrite& write, std::chrono::milliseconds limit = no_limit);
+  /// Performs several writes in one round trip. Their distinct keys must fit into one request (see
+  /// batch_share()). An error names the first key.
+  std::vector<Snapshot> write_and_read_all(std::span<const RecordWrite> batch,
+                                           std::chrono::milliseconds limit = no_limit);
+  Snapshot read(const Key& key, std::chrono::milliseconds limit = no_limit) {
+    return write_and_read({.key = &key}, limit);
+  }
+  std::vector<Snapshot> read_all(std::span<const Key> keys,
+                                 std::chrono::milliseconds limit = no_limit);
+  /// Reads only the lock's item, because reading the server metadata too would double the cost.
+  Snapshot read_lock(const Key& key);
+  /// Replaces the record if it still has the CAS id `cas`, and waits for the result. Also returns
+  /// `changed` if the server may have restarted since `cas` was read.
+  CasResult compare_and_swap(const Key& key, Record* record, const Lifetime& lifetime,
+                             const Cas& cas);
+  CasResult compare_and_delete(const Key& key, const Cas& cas) {
+    return compare_and_swap(key, nullptr, {}, cas);
+  }
+
+  /// Whether all connections that the calling thread may use are busy, so that its request would be
+  /// queued and batched with others. Always false on threads that use the background connections.
+  [[nodiscard]] bool is_busy();
+  struct Removal {
+    const Key* key = nullptr;
+    Cas cas;
+    std::string_view acquisition_id;
+  };
+  /// This many removals fit into one TLS record even if their keys have the maximum length.
+  static constexpr std::size_t max_removals_per_packet = 16;
+  /// Deletes each lock's item if it still has the CAS id `cas`, and otherwise appends an operation
+  /// that removes only the entry `acquisition_id`. Does not wait for a response. Returns false if
+  /// the commands were not sent, for example because no connection is idle or the server may have
+  /// restarted since a CAS id was read.
+  bool send_removals(std::span<const Removal> removals);
+
+ private:
+  enum class ReadKind { locks, locks_and_metadata };
+  /// The writes of one caller, and the snapshots that receive their results.
+  struct WriteJob {
+    std::span<const RecordWrite> writes;
+    ReadKind read_kind;
+    std::span<Snapshot> snapshots;
+    bool was_batched = false;  ///< The job was already sent along with those of other threads.
+    [[nodiscard]] std::size_t size() const noexcept { return writes.size(); }
+    /// The key to mention in error messages.
+    [[nodiscard]] const std::string& key() const { return writes.front().key->text(); }
+  };
+  /// Sends the job's writes and reads their results. The job may share a round trip with the jobs
+  /// of other threads.
+  void send_job(WriteJob job, std::chrono::milliseconds limit);
+  void send_combined(WriteJob job);
+  template <class Send>
+  bool run_in_combiner(WriteJob& job, const WaitLimit& limit, const Send& send);
+  void send_batch(std::span<WriteJob* const> jobs, std::chrono::milliseconds time_queued);
+  void send_writes(const WriteJob& job, std::chrono::milliseconds limit,
+                   std::chrono::milliseconds time_queued = {});
+  Combiner<WriteJob, max_locks_per_request>& combiner() {
+    return combiner_.get(options_.connections);
+  }
+  /// Builds the connection's `request` from `write`, and fills in the expiry times. Returns the
+  /// expiry time of the entry that `write.log_ops` appends, or 0 if nothing is appended.
+  std::int64_t prepare_write(Connection& connection, const RecordWrite& write,
+                             Connection::Write& request);
+  NotificationSocket& notification_socket() {
+    return *process_wide_state_.get(name_).notification_socket;
+  }
+
+  const std::string& name_;
+  const ClientOptions& options_;
+  ServerPools& pools_;
+  RequestSender& sender_;
+  const RequestHistory history_;
+  ClockReader& clock_reader_;
+  PerProcess<ProcessWideState>& process_wide_state_;
+  const std::string metadata_key_;  // Empty in best-effort mode, which reads no metadata.
+  std::atomic<Clock::time_point> last_batch_began_at_{};
+  PerProcess<Combiner<WriteJob, max_locks_per_request>> combiner_;
+};
+
+}  // namespace memcachedlock::detail

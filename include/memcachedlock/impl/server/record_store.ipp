@@ -1,0 +1,328 @@
+// Nearly every request is a write_and_read(), which sends `noreply` writes followed by one `gets`.
+// send_combined() usually sends it immediately, but batches it with those of other threads while
+// all connections are in use. Once a connection is borrowed, prepare_write() fills in the values
+// that are known only at send time, such as expiry times on the server's clock.
+#include "record_store.hpp"
+
+#include <cassert>
+#include <utility>
+
+#include "../base/event_buffer.hpp"
+#include "../platform/thread_guards.hpp"
+#include "flushes.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+/// Chooses how this thread's requests are batched. The threads that acquire for an event loop
+/// compete with that loop for CPU time, so they prefer fewer, larger batches.
+OptimizeFor batching_goal_of_this_thread() {
+  return Scheduler::has_role(Scheduler::Role::acquiring) ? OptimizeFor::throughput
+                                                         : OptimizeFor::latency;
+}
+
+bool is_for_another_incarnation(const RecordWrite& write, std::uint64_t incarnation) {
+  return write.incarnation != 0 && write.incarnation != incarnation;
+}
+
+/// Whether the item shows no trace of the write, which may then still be in flight, because a proxy
+/// can send a write and the read behind it over different connections.
+bool may_have_been_overtaken(const Connection::Write& write, const Snapshot& snapshot) {
+  if (!snapshot.lock) return false;
+  if (write.command == Command::cas) return snapshot.lock->cas.id == write.cas.id;
+  return write.command == Command::append &&
+         snapshot.lock->value.rfind(write.log_ops) == std::string::npos;
+}
+
+}  // namespace
+
+RecordStore::RecordStore(const std::string& name, const ClientOptions& options, ServerPools& pools,
+                         RequestSender& sender, RequestHistory history, ClockReader& clock_reader,
+                         PerProcess<ProcessWideState>& process_wide_state)
+    : name_(name),
+      options_(options),
+      pools_(pools),
+      sender_(sender),
+      history_(history),
+      clock_reader_(clock_reader),
+      process_wide_state_(process_wide_state),
+      metadata_key_(options.best_effort ? std::string() : Key::server_item(options.prefix)) {}
+
+/// The `gets` command with all keys of a request must fit into a 16 KB TLS record, which is also
+/// the request size limit of some managed services.
+double RecordStore::batch_share(const Key& key) noexcept {
+  constexpr double max_request_bytes = 15'000;
+  const auto bytes = static_cast<double>(binary_key_overhead + key.item().size());
+  return std::max(bytes / max_request_bytes, 1.0 / (Connection::max_keys - 1));
+}
+
+Snapshot RecordStore::write_and_read(const RecordWrite& write, milliseconds limit) {
+  Snapshot snapshot;
+  send_job({std::span(&write, 1), ReadKind::locks_and_metadata, std::span(&snapshot, 1)}, limit);
+
+  const bool was_dropped_by_flush = write.command == Command::add && !snapshot.lock &&
+                                    snapshot.was_metadata_requested && !snapshot.metadata;
+  if (was_dropped_by_flush && !is_for_another_incarnation(write, snapshot.incarnation))
+    wait_for_flush();
+  return snapshot;
+}
+
+std::vector<Snapshot> RecordStore::write_and_read_all(std::span<const RecordWrite> batch,
+                                                      milliseconds limit) {
+  std::vector<Snapshot> snapshots(batch.size());
+  send_job({batch, ReadKind::locks_and_metadata, snapshots}, limit);
+  return snapshots;
+}
+
+std::vector<Snapshot> RecordStore::read_all(std::span<const Key> keys, milliseconds limit) {
+  std::vector<RecordWrite> batch;
+  batch.reserve(keys.size());
+  for (const Key& key : keys) batch.push_back({.key = &key});
+  return write_and_read_all(batch, limit);
+}
+
+Snapshot RecordStore::read_lock(const Key& key) {
+  const RecordWrite write{.key = &key};
+  Snapshot snapshot;
+  send_job({std::span(&write, 1), ReadKind::locks, std::span(&snapshot, 1)}, no_limit);
+  return snapshot;
+}
+
+void RecordStore::send_job(WriteJob job, milliseconds limit) {
+  assert(!job.writes.empty());
+  const bool may_batch_with_others = job.size() <= max_locks_per_request && limit == no_limit &&
+                                     is_foreground_thread() &&
+                                     !history_.node_failures.is_any_recent();
+  sender_.send_tracking_failures(
+      job.key(), [&] { may_batch_with_others ? send_combined(job) : send_writes(job, limit); });
+}
+
+/// Calls Combiner::run(). A job that waits only to form a larger batch stops waiting if the batches
+/// in flight are overdue although the server has responded since they began, which suggests that
+/// only their connections hang.
+template <class Send>
+bool RecordStore::run_in_combiner(WriteJob& job, const WaitLimit& limit, const Send& send) {
+  OptimizeFor goal = batching_goal_of_this_thread();
+  if (goal == OptimizeFor::throughput) {
+    const Clock::duration overdue_after = 2 * history_.round_trips.typical() + milliseconds(20);
+    if (combiner().run(job, goal, {limit.began, std::min(overdue_after, limit.length)}, send))
+      return true;
+    if (history_.round_trips.last_response_at().load() > last_batch_began_at_.load())
+      goal = OptimizeFor::latency;
+  }
+  return combiner().run(job, goal, limit, send);
+}
+
+void RecordStore::send_combined(WriteJob job) {
+  const auto began = Clock::now();
+  bool is_batch_sender = false;
+  const auto send = [&](std::span<WriteJob* const> jobs) {
+    is_batch_sender = true;
+    const auto now = Clock::now();
+    last_batch_began_at_.store(now, std::memory_order_relaxed);
+    const auto time_queued = std::chrono::floor<milliseconds>(now - began);
+    jobs.size() == 1 ? send_writes(job, no_limit, time_queued) : send_batch(jobs, time_queued);
+  };
+
+  const NoCancellation no_cancellation;
+  // Defer observer events until the batch has been sent. An observer may send a request itself, and
+  // that request could wait forever in the combiner, which still counts this thread as a sender.
+  const EventBuffer buffer;
+  const WaitLimit limit = sender_.wait_limit(began, options_.operation_timeout);
+  do {
+    try {
+      if (run_in_combiner(job, limit, send)) return;
+    } catch (const NodeUnavailable&) {
+      // The failed node may store only the key of another job in the batch.
+      if (!job.was_batched) throw;
+      return send_writes(job, no_limit);
+    } catch (const Error& error) {
+      // Another thread may have tried to send our job in its batch. If that thread got no
+      // connection, retry within our own time limit. Any other error applies to our job too, so
+      // rethrow it with our key in the message.
+      const bool may_try_again = !is_batch_sender && is_instance_of<NotSent>(error);
+      if (!may_try_again) SharedFailure::of(error).throw_error(job.key());
+      job.was_batched = false;
+    }
+    sender_.throw_if_server_failing(job.key());
+  } while (Clock::now() < limit.end());
+  sender_.throw_no_connection(pools_.foreground(), job.key(), options_.operation_timeout);
+}
+
+void RecordStore::send_batch(std::span<WriteJob* const> jobs, milliseconds time_queued) {
+  std::vector<RecordWrite> batch;
+  batch.reserve(jobs.size());
+  for (WriteJob* const job : jobs) {
+    batch.insert(batch.end(), job->writes.begin(), job->writes.end());
+    job->was_batched = true;
+  }
+
+  std::vector<Snapshot> snapshots(batch.size());
+  send_writes({batch, ReadKind::locks_and_metadata, snapshots}, no_limit, time_queued);
+
+  auto next_snapshot = snapshots.begin();
+  for (const WriteJob* const job : jobs) {
+    for (Snapshot& snapshot : job->snapshots) snapshot = std::move(*next_snapshot++);
+  }
+}
+
+void RecordStore::send_writes(const WriteJob& job, milliseconds limit, milliseconds time_queued) {
+  const bool should_read_metadata = job.read_kind == ReadKind::locks_and_metadata;
+  bool was_sent = job.was_batched;  // send_using_pool() calls `request` again when it retries
+  Clock::time_point sent_at{};
+  const auto request = [&](Connection& connection) {
+    sent_at = connection.request_sent_at();
+    clock_reader_.read_if_unchecked(connection);
+
+    // On a retry, the server may already have executed the first attempt. A write that joins a
+    // lock's queue is therefore replaced by a read, because its entry may have been added and
+    // removed in the meantime and must not come back (PROTOCOL.md, "Rules of the queue").
+    const bool is_retry = was_sent;
+    const auto requests = connection.writes(job.size());
+    for (std::size_t index = 0; index < job.size(); ++index) {
+      const RecordWrite& write = job.writes[index];
+      const bool should_only_read = is_retry && write.becomes_read_on_retry;
+      job.snapshots[index].end =
+          should_only_read ? prepare_write(connection, {.key = write.key}, requests[index])
+                           : prepare_write(connection, write, requests[index]);
+    }
+
+    was_sent = true;
+    connection.write_and_read(requests, should_read_metadata ? metadata_key_ : std::string_view(),
+                              job.snapshots);
+    for (std::size_t index = 0; index < job.size(); ++index) {
+      Snapshot& snapshot = job.snapshots[index];
+      snapshot.is_write_in_doubt =
+          is_retry || (options_.best_effort && may_have_been_overtaken(requests[index], snapshot));
+    }
+  };
+  try {
+    sender_.send_using_pool(pools_.of_this_thread(), job.key(), limit, std::cref(request),
+                            time_queued);
+  } catch (const NodeUnavailable&) {
+    std::vector<std::string> items;
+    for (const RecordWrite& write : job.writes) items.push_back(write.key->item());
+    history_.node_failures.note_failed_items(items, Clock::now() - sent_at);
+    throw;
+  }
+  if (!history_.node_failures.is_any_recent()) return;
+  for (const RecordWrite& write : job.writes)
+    history_.node_failures.note_healthy_item(write.key->item());
+}
+
+std::int64_t RecordStore::prepare_write(Connection& connection, const RecordWrite& write,
+                                        Connection::Write& request) {
+  // Turn the write into a read if the server has restarted since the caller prepared it. An old CAS
+  // id could match another holder's record (PROTOCOL.md, "Rules of releases"), and a new entry must
+  // not be added until the leases from before the restart have expired.
+  const bool uses_cas = write.command == Command::cas || write.command == Command::remove ||
+                        write.command == Command::remove_or_append;
+  const bool should_only_read = uses_cas
+                                    ? !connection.is_cas_valid(write.cas)
+                                    : is_for_another_incarnation(write, connection.incarnation());
+  request.key = write.key->item();
+  request.command = should_only_read ? Command::read : write.command;
+  request.log_ops.clear();
+  request.value.clear();
+  request.cas = write.cas;
+  request.follows_read = write.follows_read;
+  if (request.command == Command::read) return 0;
+
+  std::int64_t end = 0;
+  if (!write.log_ops.empty()) {
+    request.log_ops = write.log_ops;
+    // A removal has no expiry time, and must not wait for a reading of the clock.
+    if (write.wait.count() > 0)
+      end = clock_reader_.refreshed_clock(connection).lease_end_time(write.wait);
+    // Call address() even if the log ops have no placeholder for it, because the call also opens
+    // this process's UDP notification socket. If the server is on the loopback interface, the
+    // process later needs that socket to notify the next holder of its release.
+    fill_placeholders(request.log_ops, end,
+                      options_.notify ? notification_socket().address(connection.peer()) : "-");
+  }
+  if (write.record != nullptr) {
+    request.expiry =
+        clock_reader_.refreshed_clock(connection).set_end_and_expiry(*write.record, write.lifetime);
+    write.record->encode_into(request.value);
+  }
+
+  if (write.may_be_stored != nullptr) *write.may_be_stored = true;
+  return end;
+}
+
+/// A null `record` deletes the item, which is how a sole holder releases its lock.
+CasResult RecordStore::compare_and_swap(const Key& key, Record* record, const Lifetime& lifetime,
+                                        const Cas& cas) {
+  bool was_sent = false;
+  return sender_.execute(key.text(), [&](Connection& connection) {
+    // An earlier attempt that got no response may have succeeded and changed the CAS id. If a retry
+    // fails, the outcome is therefore `unknown`.
+    const bool is_retry = was_sent;
+    if (!connection.is_cas_valid(cas)) return is_retry ? CasResult::unknown : CasResult::changed;
+
+    // A proxy may still owe us an error for an earlier release. Let a read receive that error,
+    // because a `cas` whose response is lost has an unknown outcome.
+    if (options_.best_effort && connection.has_unanswered_write())
+      (void)connection.write_and_read({.key = key.item()});
+
+    const auto writes = connection.writes(1);
+    std::string& value = writes.front().value;
+    std::time_t item_expiry = 0;
+    if (record != nullptr) {
+      item_expiry = clock_reader_.refreshed_clock(connection).set_end_and_expiry(*record, lifetime);
+      record->encode_into(value);
+    } else if (options_.notify) {
+      // Open the notification socket, so that waiters can notify this process from its first
+      // release on.
+      (void)notification_socket().address(connection.peer());
+    }
+
+    was_sent = true;
+    const CasResult outcome = record != nullptr
+                                  ? connection.compare_and_swap(key.item(), value, item_expiry, cas)
+                                  : connection.compare_and_delete(key.item(), cas);
+    return is_retry && outcome != CasResult::done ? CasResult::unknown : outcome;
+  });
+}
+
+bool RecordStore::send_removals(std::span<const Removal> removals) {
+  // Sending blocks only if the socket buffer is full.
+  constexpr milliseconds send_timeout{1};
+  if (history_.node_failures.is_any_recent()) return false;
+  auto pooled = pools_.of_this_thread().borrow({});
+  // A reset could discard the removal, so a connection that closes with one is replaced.
+  if (!pooled || !pooled->was_already_open() || (*pooled)->closes_with_reset()) return false;
+
+  const bool is_cas_valid = std::ranges::all_of(
+      removals, [&](const Removal& removal) { return (*pooled)->is_cas_valid(removal.cas); });
+  try {
+    if (is_cas_valid) {
+      (*pooled)->begin(send_timeout);
+      const auto requests = (*pooled)->writes(removals.size());
+      for (std::size_t index = 0; index < removals.size(); ++index) {
+        Connection::Write& request = requests[index];
+        request.key = removals[index].key->item();
+        request.command = Command::remove_or_append;
+        request.cas = removals[index].cas;
+        request.log_ops.clear();
+        append_leave_op(request.log_ops, removals[index].acquisition_id);
+      }
+      (*pooled)->send_without_reply(requests);
+    }
+    pooled->keep();
+    return is_cas_valid;
+  } catch (const Failure&) {
+    // The removal was not sent completely. The next request will report the cause.
+    return false;
+  }
+}
+
+bool RecordStore::is_busy() {
+  return is_foreground_thread() &&
+         (combiner().is_busy(batching_goal_of_this_thread()) || pools_.foreground().is_exhausted());
+}
+
+}  // namespace memcachedlock::detail
