@@ -15,9 +15,6 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the time until which the leases at two of the three servers remain valid.
-[[nodiscard]] Clock::time_point quorum_valid_until(const Replicas& replicas);
-
 /// A KeyLease that consists of up to three per-server leases (replicas). Any two majorities have a
 /// server in common, and a writer holds the key exclusively at each of its servers, so no other
 /// client can have a majority while a writer does.

@@ -28,8 +28,7 @@ void remove_all_async(const Replicas& replicas) noexcept {
   }
 }
 
-}  // namespace
-
+/// Returns the time until which the leases at two of the three servers remain valid.
 Clock::time_point quorum_valid_until(const Replicas& replicas) {
   std::array<Clock::time_point, max_replicas> expiry_times{};
   std::ranges::transform(replicas, expiry_times.begin(), [](const auto& replica) {
@@ -38,6 +37,8 @@ Clock::time_point quorum_valid_until(const Replicas& replicas) {
   std::ranges::sort(expiry_times);
   return expiry_times[max_replicas / 2];
 }
+
+}  // namespace
 
 /// Acquires the key at the third server for a client that already holds the other two, so that the
 /// lock survives a further server failure.
