@@ -86,12 +86,16 @@ struct NextStep {
   /// then fixed, so the driver can start later asynchronous acquires of the key without breaking
   /// FIFO order.
   bool is_in_local_queue = false;
-  /// Whether the acquire only moves on to its next server, instead of waiting for its key.
-  bool continues = false;
+  enum class Reason {
+    wait,         ///< The acquire is waiting for its key.
+    next_server,  ///< The acquire only moves on to its next server.
+    new_batch  ///< The same, but the responses that a set has batched for later keys are outdated.
+  };
+  Reason reason = Reason::wait;
 
   static NextStep now_at(Server& server) { return {Clock::now(), &server}; }
   static NextStep continue_at(Server& server) {
-    return {.due = Clock::now(), .server = &server, .continues = true};
+    return {.due = Clock::now(), .server = &server, .reason = Reason::next_server};
   }
 };
 

@@ -16,8 +16,8 @@ namespace memcachedlock::detail {
 
 /// Owns the KeyAcquire of each key of a set. Later keys share the requests of the current key, up
 /// to the first key that must wait. A batch can therefore obtain a key before an earlier one, so
-/// the caller must call begin_wait() before it waits. Keys are identified by their index in the
-/// lock order.
+/// the caller must call end_batch_after() before it waits. Keys are identified by their index in
+/// the lock order.
 class BatchedAcquires {
  public:
   /// Skips the keys that `hold` marks as `unprotected`. Keeps references to all three arguments.
@@ -40,10 +40,10 @@ class BatchedAcquires {
   /// acquire may block only on `current_server`, so the result is the server of its next batch.
   /// Otherwise it is null.
   [[nodiscard]] Server* prefetch(std::size_t index, const Server& current_server);
-  /// Ends the acquires of the keys after `index`, for which the caller is about to wait. Unless the
+  /// Ends the acquires of the keys after `index`, so that they get a new batch later. Unless the
   /// acquire is asynchronous, sends the requests that release their early entries, beginning at
   /// `first_server`.
-  void begin_wait(std::size_t index, Server& first_server) noexcept;
+  void end_batch_after(std::size_t index, Server& first_server) noexcept;
 
   void end(std::size_t index) noexcept;
   /// Ends all acquires in the same way, so that the set can start over.

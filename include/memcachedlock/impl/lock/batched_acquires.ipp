@@ -120,7 +120,7 @@ bool BatchedAcquires::send(const std::vector<UnsentRequest>& batch) {
   return prefetch_locks(*batch.front().server, contenders);
 }
 
-void BatchedAcquires::begin_wait(std::size_t index, Server& first_server) noexcept {
+void BatchedAcquires::end_batch_after(std::size_t index, Server& first_server) noexcept {
   end_from(index + 1, first_server);
   starts_new_series_ = true;
   // After repeated waits, windows start small. Otherwise each contended key would cost a write to
