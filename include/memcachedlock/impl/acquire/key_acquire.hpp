@@ -49,7 +49,8 @@ class SingleAcquire;
 struct PrefetchState {
   enum class Kind {
     unsent,       ///< `unsent_acquire` has a request for the next batch to its server.
-    may_succeed,  ///< No further batch is needed, and nothing suggests a wait.
+    not_batched,  ///< The key is reentered, or will send its own request.
+    may_succeed,  ///< The batches are complete, and nothing in their responses suggests a wait.
     has_failed,   ///< Too many of the key's servers have failed.
     must_wait     ///< Another client holds the key, or another thread is ahead of this one.
   };
@@ -98,9 +99,11 @@ class KeyAcquire : public Operation {
   /// Returns the lock that blocked the acquire, for use in the timeout error.
   [[nodiscard]] virtual RoutedLock blocking_lock() const { return routed_lock(); }
 
-  /// Prepares the key's next request for a batch, if it needs one. Does not contact memcached. Call
-  /// it only before the first step.
-  [[nodiscard]] virtual PrefetchState prepare_prefetch() = 0;
+  /// Prepares the key's next request for a batch, if it needs one. Does not contact memcached.
+  /// REQUIRES: no step has run.
+  virtual void prepare_prefetch() = 0;
+  /// REQUIRES: no step has run, and prepare_prefetch() was called after the last batch.
+  [[nodiscard]] virtual PrefetchState prefetch_state() = 0;
   /// Returns the acquires that may have a response from a batch. The other elements are null.
   [[nodiscard]] virtual std::array<SingleAcquire*, max_replicas> prepared_acquires() noexcept = 0;
 

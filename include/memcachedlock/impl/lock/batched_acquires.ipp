@@ -26,7 +26,8 @@ bool BatchedAcquires::begin(std::size_t index) {
     if (std::exchange(starts_new_series_, false)) started_at_ = states_[index].acquire->started();
     if (count == 1) return false;
   }
-  return states_[index].acquire->prepare_prefetch().kind == PrefetchState::Kind::unsent;
+  states_[index].acquire->prepare_prefetch();
+  return states_[index].acquire->prefetch_state().kind == PrefetchState::Kind::unsent;
 }
 
 bool BatchedAcquires::must_acquire_alone(std::size_t index) const {
@@ -91,7 +92,8 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
 
     const LockOptions& options = keys_.specs[index]->options;
     const bool is_failure_final = options.on_unavailable != OnUnavailable::proceed;
-    const auto [kind, acquire] = states_[index].acquire->prepare_prefetch();
+    states_[index].acquire->prepare_prefetch();
+    const auto [kind, acquire] = states_[index].acquire->prefetch_state();
     if (kind == must_wait || (kind == has_failed && is_failure_final)) break;
     if (kind != unsent) continue;
 
