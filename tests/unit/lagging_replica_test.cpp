@@ -1,5 +1,5 @@
 // Which server a majority lock leaves out.
-#include "spec/lagging_replica.hpp"
+#include "cluster/lagging_replica.hpp"
 
 #include <gtest/gtest.h>
 

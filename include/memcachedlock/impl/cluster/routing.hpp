@@ -16,6 +16,9 @@ struct memcached_st;
 
 namespace memcachedlock::detail {
 
+/// The number of servers that store a majority lock (LockOptions::majority).
+constexpr std::size_t max_replicas = 3;
+
 /// A server list with its consistent hash ring. Immutable and thread safe. `servers` must be in the
 /// same order as `addresses`, and must outlive this object.
 class Routing {

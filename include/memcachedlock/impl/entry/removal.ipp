@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "../spec/key_stats.hpp"
-#include "../waiting/hot_key.hpp"
+#include "hot_key.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {

@@ -16,8 +16,8 @@
 #include "../base/event_buffer.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
+#include "../entry/hot_key.hpp"
 #include "../platform/process.hpp"
-#include "../waiting/hot_key.hpp"
 #include "lock_reclaim.hpp"
 
 namespace memcachedlock::detail {

@@ -16,8 +16,8 @@
 
 #include "../base/parallel.hpp"
 #include "../base/small_array.hpp"
+#include "../cluster/lagging_replica.hpp"
 #include "../platform/thread_guards.hpp"
-#include "../spec/lagging_replica.hpp"
 #include "single_lease.hpp"
 
 namespace memcachedlock::detail {
@@ -149,7 +149,8 @@ class ServerBatches {
   static std::array<ReplicaRole, max_replicas> roles_of(const LockSpec& spec,
                                                         const Replicas& replicas) {
     std::array<ReplicaRole, max_replicas> roles{};
-    if (const auto rank = spec.is_majority() ? lagging_rank(spec) : std::nullopt) {
+    if (const auto rank =
+            spec.is_majority() ? lagging_rank(*spec.cluster, spec.key) : std::nullopt) {
       const bool has_all = std::ranges::all_of(replicas, is_replica_held);
       roles[*rank] = has_all ? ReplicaRole::spare : ReplicaRole::lagging;
     }

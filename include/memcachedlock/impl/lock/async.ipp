@@ -4,6 +4,7 @@
 
 #include <utility>
 
+#include "../acquire/acquire_errors.hpp"
 #include "../acquire/async_driver.hpp"
 #include "../acquire/limits.hpp"
 #include "../lease/extension.hpp"

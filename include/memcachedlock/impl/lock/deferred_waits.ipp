@@ -23,6 +23,7 @@
 #include <string_view>
 #include <utility>
 
+#include "../acquire/acquire_errors.hpp"
 #include "../acquire/limits.hpp"
 #include "../base/failure.hpp"
 #include "../platform/fork_guarded.hpp"

@@ -6,7 +6,7 @@
 #include <system_error>
 #include <utility>
 
-#include "../acquire/limits.hpp"
+#include "../acquire/acquire_errors.hpp"
 #include "../acquire/self_wait.hpp"
 #include "../lease/release_operation.hpp"
 #include "../platform/thread_identity.hpp"

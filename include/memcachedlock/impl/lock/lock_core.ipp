@@ -17,6 +17,7 @@
 #include <thread>
 #include <utility>
 
+#include "../acquire/acquire_errors.hpp"
 #include "../acquire/limits.hpp"
 #include "../acquire/provisional_leases.hpp"
 #include "../acquire/thread_driver.hpp"

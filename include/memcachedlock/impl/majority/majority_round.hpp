@@ -11,7 +11,7 @@
 #include <optional>
 #include <utility>
 
-#include "../spec/lock_spec.hpp"
+#include "../cluster/routing.hpp"
 
 namespace memcachedlock::detail {
 

@@ -28,9 +28,6 @@
 
 namespace memcachedlock::detail {
 
-/// The number of servers that store a majority lock (LockOptions::majority).
-constexpr std::size_t max_replicas = 3;
-
 /// Returns `requested_options` after resetting the options that do not apply to this lock to their
 /// defaults.
 inline LockOptions effective_options(const LockOptions& requested_options, LockType type,

@@ -6,7 +6,7 @@
 #include <array>
 #include <optional>
 
-#include "lock_spec.hpp"
+#include "cluster.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,10 +42,10 @@ struct ServerLag {
 }
 
 /// Applies choose_lagging_rank() to the servers of a majority lock, without sending a request.
-[[nodiscard]] inline std::optional<std::size_t> lagging_rank(const LockSpec& spec) {
+[[nodiscard]] inline std::optional<std::size_t> lagging_rank(Cluster& cluster, const Key& key) {
   std::array<ServerLag, max_replicas> lags;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    Server& server = spec.cluster->membership().list->server_of(spec.key, rank);
+    Server& server = cluster.membership().list->server_of(key, rank);
     const RoundTripTimes& times = server.round_trips();
     lags[rank] = {std::max(times.typical(), times.unresponsive_for()), times.has_stalled_recently(),
                   times.is_measured()};

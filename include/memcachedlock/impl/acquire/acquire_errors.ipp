@@ -1,4 +1,4 @@
-#include "limits.hpp"
+#include "acquire_errors.hpp"
 
 #include <fmt/format.h>
 
@@ -6,8 +6,8 @@
 #include <string>
 
 #include "../base/text.hpp"
+#include "limits.hpp"
 #include "memcachedlock/detail/messages/tool_command.hpp"
-#include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
 #include "self_wait.hpp"
 
@@ -70,29 +70,6 @@ std::string timeout_advice(const RoutedLock& lock) {
 }
 
 }  // namespace
-
-std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
-  return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
-}
-
-std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
-  const auto guard_time_left_at =
-      [now = Clock::now()](const RoutedLock& routed_lock) -> std::chrono::milliseconds {
-    RestartTracker& tracker = routed_lock.server().restart_tracker();
-    if (!tracker.has_seen_metadata()) return {};
-    const Admission admission =
-        tracker.decide(routed_lock->options.restart_guard, routed_lock->options.timeout, now);
-    if (admission.is_admitted || admission.is_restart_pause) return {};
-    return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
-  };
-  if (!lock->is_majority()) return guard_time_left_at(lock);
-  std::chrono::milliseconds longest_time_left{0};
-  for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    longest_time_left =
-        std::max(longest_time_left,
-                 guard_time_left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
-  return longest_time_left;
-}
 
 void throw_would_deadlock(const RoutedLock& lock) {
   throw WouldDeadlock(

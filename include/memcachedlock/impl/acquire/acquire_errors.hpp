@@ -1,0 +1,19 @@
+// The errors of an acquire that is not allowed to wait or has waited too long.
+#pragma once
+
+#include "../spec/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Throws WouldDeadlock. Used when a callback in one of the library's background threads would have
+/// to wait for a lock, which would block that shared thread.
+[[noreturn]] void throw_would_deadlock(const RoutedLock& lock);
+/// Throws RestartGuardTimeout if the restart guard is known to block the lock.
+void throw_if_blocked_by_restart_guard(const RoutedLock& lock);
+/// Reports that the wait timeout has passed. Throws RestartGuardTimeout if the restart guard is
+/// blocking the lock, and TimedOut otherwise.
+[[noreturn]] void throw_timed_out(const RoutedLock& lock);
+[[noreturn]] void throw_overloaded(const RoutedLock& lock);
+[[noreturn]] void throw_cancelled(const RoutedLock& lock);
+
+}  // namespace memcachedlock::detail
