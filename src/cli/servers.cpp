@@ -87,10 +87,10 @@ std::string summarize_servers(const std::vector<ServerState>& states,
     }
     const std::string old_list = lists[0].substr(0, separator_pos);
     const std::string new_list = lists[0].substr(separator_pos + 3);
-    return fmt::format(
-        "moving from {0} to {1}; complete the change with {2} servers move --to {1}{3}{4}",
-        old_list, new_list, detail::tool_command(old_list, options),
-        gone_servers_advice(states, new_list), detail::credentials_advice(options));
+    return fmt::format("moving from {} to {}; complete the change with {}", old_list, new_list,
+                       detail::suggest_command(old_list, options,
+                                               "servers move --to " + new_list +
+                                                   gone_servers_advice(states, new_list)));
   }
   std::string text =
       "the servers report different lists, which happens briefly during a server list change:";
@@ -230,13 +230,12 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   } else if (outcome == Moved::already) {
     print(fmt::format("{} is already the current server list\n", options.to));
   } else if (outcome == Moved::begun) {
+    const std::string arguments =
+        "servers move --to " + detail::list_text(parse_servers(options.to)) +
+        (move.gone.empty() ? "" : " --gone " + detail::list_text(move.gone));
     print(fmt::format(
-        "both lists are active, so clients can start with either; complete the change with "
-        "{} servers move --to {}{}{}\n",
-        detail::tool_command(detail::list_text(client.servers()), client.options()),
-        detail::list_text(parse_servers(options.to)),
-        move.gone.empty() ? "" : " --gone " + detail::list_text(move.gone),
-        detail::credentials_advice(client.options())));
+        "both lists are active, so clients can start with either; complete the change with {}\n",
+        detail::suggest_command(detail::list_text(client.servers()), client.options(), arguments)));
   } else {
     print(fmt::format(
         "all clients use {} now; configure it for all clients before they are restarted\n",

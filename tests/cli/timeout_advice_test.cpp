@@ -92,10 +92,11 @@ TEST(TimeoutAdvice, IsToInspectTheFullNameWhereListingMayFail) {
 
 TEST(TimeoutAdvice, QuotesServersAndOmitsTheCredentials) {
   const mcl::ClientOptions options{.sasl_user = "me", .sasl_password = "secret"};
-  EXPECT_EQ(mcl::detail::tool_command("[::1]:11211", options),
-            "memcachedlock --servers '[::1]:11211'");
-  EXPECT_TRUE(contains(mcl::detail::credentials_advice(options), "--sasl-user, --password-file"));
-  EXPECT_EQ(mcl::detail::credentials_advice({.tls = mcl::TlsOptions{}}), "");
+  EXPECT_EQ(mcl::detail::suggest_command("[::1]:11211", options, "list", {"`", "`"}),
+            "`memcachedlock --servers '[::1]:11211' list` (the tool also needs your credentials: "
+            "--sasl-user, --password-file, or their environment variables)");
+  EXPECT_EQ(mcl::detail::suggest_command("a:1", {.tls = mcl::TlsOptions{}}, "list"),
+            "memcachedlock --servers a:1 --tls list");
 }
 
 }  // namespace

@@ -21,10 +21,17 @@ inline std::string tool_option(const std::string& name, const std::string& value
   return value.empty() ? value : ' ' + name + ' ' + shell_quoted(value);
 }
 
-/// Returns the start of a shell command that runs the tool on `servers`, with the options that it
-/// needs to see the same locks as the client. It has no credentials, because services pass
-/// error messages on to their callers, so append credentials_advice() to the finished command.
-inline std::string tool_command(const std::string& servers, const ClientOptions& options) {
+/// The text on either side of a suggested command.
+struct CommandMarks {
+  const char* before = "";
+  const char* after = "";
+};
+
+/// Returns a shell command that runs the tool on `servers` with `arguments`, and with the options
+/// that it needs to see the same locks as the client. The command has no credentials, because
+/// services pass error messages on to their callers, so a note that names them follows it.
+inline std::string suggest_command(const std::string& servers, const ClientOptions& options,
+                                   const std::string& arguments, CommandMarks marks = {}) {
   const bool is_plain =
       servers.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789.,:/_-") == std::string::npos;
   std::string command = "memcachedlock --servers " + (is_plain ? servers : shell_quoted(servers));
@@ -35,17 +42,14 @@ inline std::string tool_command(const std::string& servers, const ClientOptions&
     command += " --tls" + tool_option("--tls-ca", tls->ca_file) +
                tool_option("--tls-name", tls->server_name);
   }
-  return command;
-}
+  command = marks.before + command + ' ' + arguments + marks.after;
 
-/// Returns a suffix that names the options which tool_command() has left out, or "".
-inline std::string credentials_advice(const ClientOptions& options) {
   std::string names =
       options.tls && !options.tls->certificate_file.empty() ? " --tls-cert, --tls-key," : "";
   if (!options.sasl_user.empty()) names += " --sasl-user, --password-file,";
-  return names.empty() ? names
-                       : " (the tool also needs your credentials:" + names +
-                             " or their environment variables)";
+  if (names.empty()) return command;
+  return command + " (the tool also needs your credentials:" + names +
+         " or their environment variables)";
 }
 
 }  // namespace memcachedlock::detail

@@ -34,25 +34,26 @@ bool has_usable_quorum(const LockSpec& spec) {
 std::string find_holder_advice(const RoutedLock& lock) {
   const std::string& scope = lock->options.scope;
   const ClientOptions& options = lock->cluster->options();
-  std::string tool = tool_command(lock.membership().list->text(), options);
   const auto network_timeout = std::max(options.connect_timeout, options.operation_timeout);
-  if (network_timeout > ClientOptions().operation_timeout)
-    tool += fmt::format(" --request-timeout {}ms", network_timeout.count());
+  const auto advise = [&](std::string arguments) {
+    if (network_timeout > ClientOptions().operation_timeout)
+      arguments.insert(0, fmt::format("--request-timeout {}ms ", network_timeout.count()));
+    return "find the holder with " +
+           suggest_command(lock.membership().list->text(), options, arguments, {"`", "`"});
+  };
 
-  if (lock->key.text() == lock->key.given() && excerpt(scope) == scope) {
-    return fmt::format("find the holder with `{}{} inspect {}{}`{}", tool,
-                       tool_option("--scope", scope),
-                       lock->key.text().starts_with('-') ? "--key=" : "",
-                       shell_quoted(lock->key.text()), credentials_advice(options));
+  const std::string& key = lock->key.text();
+  if (key == lock->key.given() && excerpt(scope) == scope) {
+    return advise(fmt::format("{}inspect {}{}",
+                              scope.empty() ? "" : "--scope " + shell_quoted(scope) + ' ',
+                              key.starts_with('-') ? "--key=" : "", shell_quoted(key)));
   }
   // Listing needs the text protocol, and fails through a proxy.
   const bool can_list = options.protocol == Protocol::text && !options.best_effort;
-  return fmt::format(
-      "find the holder with `{} {}`{}, because the key or scope is shortened or escaped here", tool,
-      can_list        ? "list"
-      : scope.empty() ? "inspect FULL_KEY"
-                      : "--scope FULL_SCOPE inspect FULL_KEY",
-      credentials_advice(options));
+  return advise(can_list        ? "list"
+                : scope.empty() ? "inspect FULL_KEY"
+                                : "--scope FULL_SCOPE inspect FULL_KEY") +
+         ", because the key or scope is shortened or escaped here";
 }
 
 /// A call can time out behind another thread's request to a hung server, although nobody holds the

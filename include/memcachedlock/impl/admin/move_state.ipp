@@ -203,11 +203,11 @@ StoredListSummary summarize_stored_lists(MembershipTracker& membership_tracker,
     // The metadata holds at most two lists, so adding a third would drop one of them, although keys
     // are still locked on its servers.
     if (metadata->next && metadata->next->text != new_list.text()) {
-      problems.push_back(fmt::format(
-          "{} is already moving to \"{}\": finish that change first ({} servers move --to {}){}",
-          view.server->name(), metadata->next->text,
-          tool_command(metadata->list.text, view.server->options()), metadata->next->text,
-          credentials_advice(view.server->options())));
+      problems.push_back(
+          fmt::format("{} is already moving to \"{}\": finish that change first {}",
+                      view.server->name(), metadata->next->text,
+                      suggest_command(metadata->list.text, view.server->options(),
+                                      "servers move --to " + metadata->next->text, {"(", ")"})));
       continue;
     }
 
@@ -240,10 +240,10 @@ void check_revert_is_safe(const ClusterView& cluster_view, const StoredListSumma
   if (!is_completed_on_some_server) return;
   const ClientOptions& options = old_list.servers().front()->options();
   throw_if_any_problem(
-      {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
-                   "({} servers move --to {}){}",
-                   old_list.text(), tool_command(old_list.text(), options), old_list.text(),
-                   credentials_advice(options))});
+      {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back {}",
+                   old_list.text(),
+                   suggest_command(old_list.text(), options, "servers move --to " + old_list.text(),
+                                   {"(", ")"}))});
 }
 
 /// Checks that each server declared permanently down (--gone) is in the old list and not in the new

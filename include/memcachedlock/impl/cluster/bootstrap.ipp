@@ -172,11 +172,11 @@ void share_fencing_epoch(const PeerSurvey& survey, std::uint64_t fencing_epoch, 
 std::string server_removal_advice(const Routing& list, const Server& unresponsive_server) {
   std::vector<ServerAddress> remaining_servers = list.addresses();
   std::erase(remaining_servers, unresponsive_server.address());
-  return fmt::format(
-      "; majority locks need three servers, so add a replacement to --to if fewer would remain; "
-      "if the server is permanently gone, run: {} servers move --to {} --gone {}{}",
-      tool_command(list.text(), unresponsive_server.options()), list_text(remaining_servers),
-      unresponsive_server.name(), credentials_advice(unresponsive_server.options()));
+  return "; majority locks need three servers, so add a replacement to --to if fewer would remain; "
+         "if the server is permanently gone, run: " +
+         suggest_command(list.text(), unresponsive_server.options(),
+                         fmt::format("servers move --to {} --gone {}", list_text(remaining_servers),
+                                     unresponsive_server.name()));
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws

@@ -187,9 +187,9 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
                   "example in MEMCACHEDLOCK_SERVERS; {3}. If that list is outdated or wrong, run: "
-                  "{4} servers show{5}",
+                  "{4}",
                   current.list->text(), server.name(), metadata.list.text, best_effort_advice(),
-                  tool_command(current.list->text(), options_), credentials_advice(options_)),
+                  suggest_command(current.list->text(), options_, "servers show")),
       key);
 }
 
