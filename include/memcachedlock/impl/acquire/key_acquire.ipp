@@ -73,6 +73,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
     if (is_blocking_call && is_contended_)
       record_wait_as_loss_cause(spec(), Clock::now() - started_at_);
     next = advance(cancelled);
+    assert(!next || result_.kind == KeyHold::Kind::none);
+    assert(!result_.is_locked() || result_.lease != nullptr);
     if (is_blocking_call && is_contended_ && next) {
       warn_of_self_wait();
       warn_of_nested_wait(next->due);

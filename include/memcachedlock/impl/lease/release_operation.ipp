@@ -107,6 +107,9 @@ void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
 Release ReleaseOperation::finish() noexcept {
   Release outcome = Release::released;
   for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {
+    assert(lease.is_inherited() || std::ranges::all_of(replicas, [](const ReleaseCall& call) {
+             return call.outcome.has_value();
+           }));
     ReplicaOutcomes outcomes;
     for (const ReleaseCall& call : replicas) outcomes[call.rank] = call.outcome;
     const bool was_released_at_quorum =

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <algorithm>
+#include <cassert>
 #include <span>
 
 #include "single_lease.hpp"
@@ -48,6 +49,7 @@ inline bool prefers_batch(std::span<const PlannedRelease> keys, ReleaseCondition
 /// Every key starts in the stage `batch`. Moves those that are better released individually.
 inline void plan_release(std::span<PlannedRelease> keys, ReleaseConditions server) {
   using enum ReleaseStage;
+  assert(std::ranges::all_of(keys, [](const PlannedRelease& key) { return key.stage == batch; }));
   if (prefers_batch(keys, server)) {
     // A handoff is faster than reading and releasing the key for a local thread to acquire it
     // again.

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <algorithm>
+#include <cassert>
 #include <cstddef>
 #include <vector>
 
@@ -25,6 +26,7 @@ enum class Patience { can_wait, cannot_wait };
 /// order, and end before the first key that must wait.
 inline std::vector<UnsentRequest> plan_batch(std::vector<UnsentRequest> requests,
                                              Patience patience) {
+  assert(std::ranges::is_sorted(requests, {}, &UnsentRequest::key_index));
   if (requests.empty()) return requests;
 
   // A server that probably hangs comes first, so that no other key is held during its timeout.

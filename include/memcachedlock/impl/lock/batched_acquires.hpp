@@ -35,10 +35,11 @@ class BatchedAcquires {
 
   /// Starts the acquire of this key unless it is in progress, together with those of the later keys
   /// that may share its requests. Returns whether prefetch() must run before its first step.
+  /// REQUIRES: !is_skipped(index).
   [[nodiscard]] bool begin(std::size_t index);
   /// Sends batches until none is left or the current key must take its step. An asynchronous
   /// acquire may block only on `current_server`, so the result is the server of its next batch.
-  /// Otherwise it is null.
+  /// Otherwise it is null. REQUIRES: begin() has started the acquire of this key.
   [[nodiscard]] Server* prefetch(std::size_t index, const Server& current_server);
   /// Ends the acquires of the keys after `index`, so that they get a new batch later. Unless the
   /// acquire is asynchronous, sends the requests that release their early entries, beginning at

@@ -1,6 +1,7 @@
 #include "batched_acquires.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <span>
 #include <utility>
 
@@ -18,6 +19,7 @@ BatchedAcquires::BatchedAcquires(const LockKeys& keys, const LockHold& hold, Wai
 }
 
 bool BatchedAcquires::begin(std::size_t index) {
+  assert(!is_skipped(index));
   if (states_[index].acquire == nullptr) {
     const std::size_t count = must_acquire_alone(index) ? 1 : take_window(index);
     for (std::size_t offset = 0; offset < count; ++offset) begin_one(index + offset);
@@ -56,6 +58,7 @@ std::size_t BatchedAcquires::take_window(std::size_t index) noexcept {
 }
 
 void BatchedAcquires::begin_one(std::size_t index) {
+  assert(find(index) == nullptr);
   KeyState& state = states_[index];
   const SharedSpec& spec = keys_.specs[index];
   if (state.is_skipped) return;
@@ -67,6 +70,7 @@ void BatchedAcquires::begin_one(std::size_t index) {
 }
 
 Server* BatchedAcquires::prefetch(std::size_t index, const Server& current_server) {
+  assert(find(index) != nullptr);
   for (;;) {
     const Patience patience =
         wait_.has_deadline_passed() ? Patience::cannot_wait : Patience::can_wait;

@@ -115,7 +115,7 @@ class RecordStore {
   /// Deletes each lock's item if it still has the CAS id `cas`, and otherwise appends an operation
   /// that removes only the entry `acquisition_id`. Does not wait for a response. Returns false if
   /// the commands were not sent, for example because no connection is idle or the server may have
-  /// restarted since a CAS id was read.
+  /// restarted since a CAS id was read. REQUIRES: 1 to `max_removals_per_packet` removals.
   bool send_removals(std::span<const Removal> removals);
 
  private:

@@ -215,6 +215,8 @@ void RecordStore::send_writes(const WriteJob& job, milliseconds limit, milliseco
 
 std::int64_t RecordStore::prepare_write(Connection& connection, const RecordWrite& write,
                                         Connection::Write& request) {
+  assert(write.key != nullptr);
+  assert(!write.follows_read || allows_write_behind_read());
   // Turn the write into a read if the server has restarted since the caller prepared it. An old CAS
   // id could match another holder's record (PROTOCOL.md, "Rules of releases"), and a new entry must
   // not be added until the leases from before the restart have expired.
@@ -289,6 +291,7 @@ CasResult RecordStore::compare_and_swap(const Key& key, Record* record, const Li
 }
 
 bool RecordStore::send_removals(std::span<const Removal> removals) {
+  assert(!removals.empty() && removals.size() <= max_removals_per_packet);
   // Sending blocks only if the socket buffer is full.
   constexpr milliseconds send_timeout{1};
   if (history_.node_failures.is_any_recent()) return false;

@@ -10,6 +10,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <system_error>
 #include <utility>
 
@@ -121,6 +122,7 @@ FailedAttempt RequestSender::describe_attempt(const Failure& failure,
 void RequestSender::prepare_retry(const Failure& failure,
                                   std::optional<ConnectionPool::PooledConnection>& pooled,
                                   RetryState& retry) {
+  assert(pooled.has_value());
   using Retry = RetryDecision::Retry;
   const auto now = Clock::now();
   const FailedAttempt attempt = describe_attempt(failure, *pooled, retry, now - retry.began);
