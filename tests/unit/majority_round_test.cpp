@@ -161,7 +161,8 @@ TEST(MajorityRound, PreparesTheFirstOpenReplicaAndTheLaggingOneLast) {
         if (!prepared[rank] && !guarded[rank] && (!expected || expected == lagging))
           expected = rank;
       }
-      EXPECT_EQ(MajorityRound::rank_to_prepare(prepared, {lagging, guarded}), expected) << bits;
+      const auto is_guarded = [&](std::size_t rank) { return guarded[rank]; };
+      EXPECT_EQ(MajorityRound::rank_to_prepare(prepared, lagging, is_guarded), expected) << bits;
     }
   }
 }
@@ -169,12 +170,10 @@ TEST(MajorityRound, PreparesTheFirstOpenReplicaAndTheLaggingOneLast) {
 TEST(MajorityRound, LeavesOutOnlyAReplicaThatItDoesNotNeed) {
   const auto left_out = MajorityRound::rank_to_leave_out;
   EXPECT_EQ(left_out({}, false, {}), std::nullopt);
-  EXPECT_EQ(left_out({}, false, {1, {}}), 1U);
-  EXPECT_EQ(left_out({}, false, {1, 0b010}), 1U);
-  EXPECT_EQ(left_out({}, false, {1, 0b100}), std::nullopt);
-  EXPECT_EQ(left_out(0b010, false, {1, {}}), std::nullopt);
-  EXPECT_EQ(left_out(0b110, true, {1, {}}), 0U);
-  EXPECT_EQ(left_out(0b111, true, {1, {}}), std::nullopt);
+  EXPECT_EQ(left_out({}, false, 1), 1U);
+  EXPECT_EQ(left_out(0b010, false, 1), std::nullopt);
+  EXPECT_EQ(left_out(0b110, true, 1), 0U);
+  EXPECT_EQ(left_out(0b111, true, 1), std::nullopt);
 }
 
 }  // namespace

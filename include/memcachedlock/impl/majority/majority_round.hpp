@@ -17,14 +17,6 @@ namespace memcachedlock::detail {
 
 using Ranks = std::bitset<max_replicas>;
 
-/// What the client knows about the servers of the replicas without asking them.
-struct ReplicaServers {
-  /// The server that is much slower than the others, or is known to hang (choose_lagging_rank()).
-  std::optional<std::size_t> lagging;
-  /// The servers that were restarted or flushed too recently to grant locks (the restart guard).
-  Ranks guarded;
-};
-
 /// A *round* is one pass of an acquire over the replicas. It alternates between next_rank(), which
 /// begins an attempt on one replica, and end_attempt(). In between, on_wait() is called whenever
 /// the attempt has to wait.
@@ -34,29 +26,33 @@ struct ReplicaServers {
 /// An attempt waits only while the round holds no later replica, so clients cannot deadlock.
 class MajorityRound {
  public:
-  // The two ways to avoid a server differ on purpose. A batch skips a closed restart guard, whereas
-  // a round asks that server, so that it learns when the guard ends.
+  // The two ways to avoid a server differ on purpose. A batch skips a server whose restart guard is
+  // closed, whereas a round asks that server, so that it learns when the guard ends. `lagging` is
+  // the server that is much slower than the others, or is known to hang (choose_lagging_rank()).
 
   /// Returns the replica for which a set prepares its next batched request, which is the first
-  /// unprepared one whose restart guard is open. A lagging server comes last.
-  [[nodiscard]] static std::optional<std::size_t> rank_to_prepare(Ranks prepared,
-                                                                  ReplicaServers servers) {
-    const Ranks candidates = ~prepared & ~servers.guarded;
-    const Ranks preferred = candidates & ~only(servers.lagging);
-    return lowest(preferred.any() ? preferred : candidates);
+  /// unprepared one whose restart guard is open. A lagging server comes last. Calls
+  /// `is_guarded(rank)` no more than necessary, because finding a guard open also fixes its length.
+  template <class IsGuarded>
+  [[nodiscard]] static std::optional<std::size_t> rank_to_prepare(
+      Ranks prepared, std::optional<std::size_t> lagging, const IsGuarded& is_guarded) {
+    std::optional<std::size_t> last_resort;
+    for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+      if (prepared[rank] || is_guarded(rank)) continue;
+      if (rank != lagging) return rank;
+      last_resort = rank;
+    }
+    return last_resort;
   }
 
   /// Returns the replica that the first round of an acquire does not try unless it must. Later
   /// rounds leave out nothing, because a waiter could starve outside the order that all clients
-  /// share.
-  [[nodiscard]] static std::optional<std::size_t> rank_to_leave_out(Ranks prepared,
-                                                                    bool have_batches_found_quorum,
-                                                                    ReplicaServers servers) {
+  /// share. `lagging` must be nullopt if another server has a closed restart guard.
+  [[nodiscard]] static std::optional<std::size_t> rank_to_leave_out(
+      Ranks prepared, bool have_batches_found_quorum, std::optional<std::size_t> lagging) {
     // Asking a server that the batches have skipped would cost a set a round trip per key.
     if (have_batches_found_quorum && !prepared.all()) return highest(~prepared);
-
-    const bool can_others_grant = (servers.guarded & ~only(servers.lagging)).none();
-    return can_others_grant ? lowest(only(servers.lagging) & ~prepared) : std::nullopt;
+    return lowest(only(lagging) & ~prepared);
   }
 
   explicit MajorityRound(std::optional<std::size_t> left_out)
