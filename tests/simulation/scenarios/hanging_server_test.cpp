@@ -125,6 +125,31 @@ TEST_F(HangingServer, CostsQueuedAsynchronousReleasesOfSetsOneTimeout) {
   EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'200ms));
 }
 
+TEST_F(HangingServer, DelaysTheExitOnlyForASetWhoseReleaseWasSkipped) {
+  sim::faults.preempt = 0;  // An exit also waits for a removal that is already in flight.
+  const auto time_to_exit = [&](const std::vector<std::string>& keys, bool has_timed_out_before) {
+    sim::Time destroyed_at{};
+    sim::Process([&] {
+      const mcl::MemcachedClient own = new_client();
+      mcl::LockSet earlier(own, {key_at(servers[0], "a"), key_at(servers[0], "b")});
+      mcl::LockSet set(own, keys);
+      if (has_timed_out_before) earlier.lock();
+      set.lock();
+      servers[0].pause(1'700ms);
+      if (has_timed_out_before) (void)earlier.release();
+      set = mcl::LockSet(own, keys);
+      destroyed_at = sim::now();
+    }).join();
+    const sim::Time elapsed = sim::now() - destroyed_at;
+    sim::sleep(1min);
+    return elapsed;
+  };
+  const std::vector keys{key_at(servers[0], "c"), key_at(servers[0], "d")};
+  EXPECT_TRUE(sim::is_within(time_to_exit(keys, true), 650ms, 750ms));
+  EXPECT_TRUE(sim::is_within(time_to_exit(keys, false), 0ms, 400ms));
+  EXPECT_TRUE(sim::is_within(time_to_exit({keys[0]}, true), 0ms, 400ms));
+}
+
 TEST_F(HangingServer, IsStillAskedByOtherLocks) {
   servers[0].pause(1'500ms);
   pay_the_first_timeout();

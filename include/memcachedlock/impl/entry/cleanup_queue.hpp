@@ -27,7 +27,9 @@ enum class WasStored {
   maybe,
   /// The entry was stored, and unlock() sent its removal without waiting for the response. The
   /// cleanup must check that the removal arrived, and notify the next waiter.
-  removal_sent
+  removal_sent,
+  /// The entry was stored, and the release of its set failed fast without contacting the server.
+  removal_skipped
 };
 
 /// Runs remove_entry() in the background, on the renewal thread of the lock's server, and retries

@@ -21,9 +21,13 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
 
   // unlock() may return without waiting for the server's response only if a background thread can
   // verify the removal later.
-  const Server& server = calls.front().replica->routed_lock().server();
+  Server& server = calls.front().replica->routed_lock().server();
   if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
+
+  // A set that fails fast would leave all its keys locked if the process exited during a short
+  // stall, so the exit waits for its removals instead.
+  const bool is_set_skipped = calls.size() > 1 && server.health().fails_fast();
 
   for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
 
@@ -34,6 +38,8 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
 
   for (ReleaseCall& call : calls) {
     if (!call.outcome) call.replica->remove_or_hand_off(call, options.await);
+    if (is_set_skipped && call.outcome == Release::unavailable && !call.should_stay_reserved)
+      call.replica->entries().first().held_entry.remove_async(WasStored::removal_skipped);
     call.replica->conclude_release(call);
   }
   retry_failed_reservations(calls);

@@ -19,8 +19,10 @@ class ServerHealth {
   /// the failed one throw it immediately instead of waiting as long. Does nothing unless this
   /// thread is in a FailFastScope, which marks its requests as queued.
   void share_failure(const Error& error);
-  /// Throws the error from share_failure() if this thread's request was already queued (its
-  /// FailFastScope had begun) when that error was recorded.
+  /// Whether this thread's request was already queued (its FailFastScope had begun) when
+  /// share_failure() recorded an error.
+  [[nodiscard]] bool fails_fast() const noexcept;
+  /// Throws that error if fails_fast().
   void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
