@@ -69,8 +69,7 @@ std::string call_wrapped(World& world, const Keys& keys, const Work& body) {
 }
 
 std::string call_nested(World& world) {
-  return call_wrapped(world, {"outer/001"},
-                      [&] { return call_wrapped(world, world.keys(), work); });
+  return call_wrapped(world, {outer_key}, [&] { return call_wrapped(world, world.keys(), work); });
 }
 
 std::string call_wrapper(World& world) { return call_wrapped(world, world.keys(), work); }
@@ -134,7 +133,8 @@ std::string cancel_wait(World& world) {
   return on_acquire([&](auto& lock) { return lock.lock(source.get_token()), true; })(world);
 }
 
-/// Runs a job with a minimum lock time, and tries to run it again at once.
+/// Runs a job with a minimum lock time, and tries to run it again at once. The second run happens
+/// only if the first call has outlasted that time.
 std::string run_job_twice(World& world) {
   world.options.at_least = 2s;
   int runs = 0;
@@ -162,6 +162,8 @@ std::string elect_leader(World& world) {
 }
 
 std::string release_all_on_loop(World& world) {
+  // The releases of several lock objects then queue for one thread per server.
+  if (world.locks().size() > 1) mcl::set_thread_limit(1);
   std::vector<event_loop::Release> releases;
   for (AnyLock& any : world.locks())
     releases.push_back(std::visit([](auto& lock) { return event_loop::release(lock); }, any));
@@ -201,6 +203,7 @@ const std::vector<Call>& calls() {
        on_lock([=](auto& lock) { return extended(event_loop::extend(lock).get()); })},
       {"release", releasing, on_lock([](auto& lock) { return name_of(lock.release()); })},
       {"async_release", releasing, release_all_on_loop},
+      {"async_rel_5", releasing, release_all_on_loop, {}, 5, 10},
       {"unlock", releasing, on_lock([](auto& lock) { return lock.unlock(), "done"; })},
       {"destroy_5",
        releasing,

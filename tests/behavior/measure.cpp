@@ -15,6 +15,7 @@
 #include <stdexcept>
 
 #include "messages.hpp"
+#include "simulator/random.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 #include "world.hpp"
@@ -111,7 +112,7 @@ void run_in_child(const std::function<void()>& work) { waitpid(start_child(work)
 /// Runs the cells of this kind that no other worker has taken.
 void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRow> shared,
               std::uint64_t seed) {
-  sim::begin_run(seed);
+  sim::begin_run(0);
   World world(kind);
   for (std::size_t index = 0; index < rows.size(); ++index) {
     const Row& row = rows[index];
@@ -120,6 +121,7 @@ void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRo
       if (cell.is_taken.exchange(true)) continue;
       sim::report().failure = {};
       run_in_child([&] {
+        sim::seed_with(seed);
         sim::note("{}, {} keys", row.name(), sizes[column]);
         run_cell(world, row, sizes[column], cell);
       });

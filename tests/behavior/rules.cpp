@@ -31,13 +31,15 @@ bool grows_per_key(const Comparison& one) {
   if (one.column == 0 || row.has(hangs_all)) return false;
 
   // A larger set may reach further servers and replicas, and one of those servers may hang.
-  const int further_round_trips = row.kind->deployment == Deployment::three_servers ? 18 : 2;
-  const sim::Time before =
-      std::max(row.cells[one.column - 1].time, row.has(hangs_one) ? network_timeout : 0s);
+  const int further_round_trips = row.kind->options.majority                          ? 18
+                                  : row.kind->deployment == Deployment::three_servers ? 6
+                                                                                      : 2;
+  sim::Time before = row.cells[one.column - 1].time;
+  if (row.has(hangs_one) && before < network_timeout) before += network_timeout;
   const int added_keys = sizes[one.column] - sizes[one.column - 1];
   const int allowed = (added_keys / 2 + further_round_trips) * row.call->lock_objects;
-  return added_keys > 1 &&
-         one.cell.time - before > allowed * (row.has(slows_one) ? slow_round_trip : round_trip);
+  const sim::Time unit = row.has(slows_one) ? slow_round_trip : round_trip;
+  return added_keys > 1 && (one.cell.time - before) / unit > allowed;
 }
 
 bool waits_for_several_timeouts(const Comparison& one) {

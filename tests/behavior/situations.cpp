@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include "simulator/network_faults.hpp"
+#include "simulator/random.hpp"
 #include "world.hpp"
 
 namespace behavior {
@@ -40,9 +41,35 @@ void crash_holder(World& world) {
   world.hold_elsewhere(world.keys(), options, beyond_wait_timeout).kill();
 }
 
+/// Another process locks the last key and then the outer one, which deadlocks with `nested`.
+void lock_in_opposite_order(World& world) {
+  sim::seed_with(0);  // The ids of the processes decide which one breaks the deadlock.
+  world.options.max_wait = {};
+  world.run_elsewhere([&] {
+    const mcl::MemcachedClient client = world.new_client();
+    mcl::with_zlock<Conflict>(client, world.keys().back(), [&] {
+      sim::sleep(203ms);
+      mcl::with_zlock<Conflict>(client, std::string(outer_key), [] {})();
+    })();
+  });
+  sim::sleep(short_hold);
+}
+
 void hold_for(World& world, sim::Time time) {
   world.acquire_all();
   sim::sleep(time);
+}
+
+void hold_with_max_hold(World& world) {
+  world.options.timeout = 3s;
+  world.options.max_hold = 6s;
+  hold_for(world, long_hold);
+}
+
+void hold_with_min_lock_time(World& world) {
+  world.options.timeout = 2s;
+  world.options.at_least = 20s;
+  hold_for(world, short_hold);
 }
 
 void hold_beside_other_holder(World& world, sim::Time other_time) {
@@ -160,6 +187,8 @@ const std::vector<Context>& contexts() {
        },
        Faults::basic, healthy, has_several_holders},
       {"dead_holder", acquiring, crash_holder, Faults::none, faulty},
+      {"opposite_order", acquiring, lock_in_opposite_order, Faults::none, faulty,
+       [](const Kind& kind) { return kind.type == mcl::LockType::zlock; }},
 
       {"held", holding, [](World& world) { hold_for(world, long_hold); }, Faults::all},
       {"just_acquired", holding, [](World& world) { world.acquire_all(); }},
@@ -174,6 +203,12 @@ const std::vector<Context>& contexts() {
        healthy, has_several_holders},
       {"last_holder", holding, [](World& world) { hold_beside_other_holder(world, 1'503ms); },
        Faults::none, healthy, has_several_holders},
+      {"max_hold_6s", holding, hold_with_max_hold, Faults::none, faulty,
+       [](const Kind& kind) { return kind.options.renew; }},
+      {"at_least_20s", holding, hold_with_min_lock_time, Faults::basic, healthy,
+       [](const Kind& kind) {
+         return std::set<std::string>{"lock", "sharded", "majority"}.contains(kind.name);
+       }},
       {"broken", holding, [](World& world) { hold_for(world, long_hold), break_last_key(world); },
        Faults::none, faulty},
       {"expired", holding, [](World& world) { hold_for(world, 42'203ms); }, Faults::none, faulty,

@@ -25,23 +25,22 @@ std::string time_text(sim::Time time) {
 /// Returns the largest power of ten that does not exceed `count`.
 long magnitude(long count) { return count < 10 ? 1 : 10 * magnitude(count / 10); }
 
-/// A client reacts to a restart or flush after a random delay, so the time of a holder's call
-/// varies. Returns the bound that the table shows instead, and otherwise 0.
-sim::Time bound_of(const Row& row, int size) {
-  if (!row.has(Fault::Effect::wipes_one) || row.call->phase == Phase::acquiring) return {};
-  return 2 * network_timeout + 5 * round_trip * size;
-}
-
-std::string to_text(const Cell& cell, sim::Time bound) {
+/// Holders react to a restart or flush after a random delay, so the table shows only a bound for
+/// the time of their calls, and no number that includes their reaction.
+std::string to_text(const Row& row, std::size_t column) {
+  const Cell& cell = row.cells[column];
+  const bool is_wiped = row.has(Fault::Effect::wipes_one);
+  const bool is_jittered = is_wiped && row.call->phase != Phase::acquiring;
+  const sim::Time bound = 2 * network_timeout + 5 * round_trip * sizes[column];
   const auto show = [&](sim::Time time) {
-    return time < bound ? "<" + time_text(bound) : time_text(time);
+    const bool is_bounded = is_jittered && time >= round_trip && time < bound;
+    return is_bounded ? "<" + time_text(bound) : time_text(time);
   };
+
   std::string text = cell.result + " " + show(cell.time);
   if (cell.handoff) text += " next:" + show(*cell.handoff);
-  if (bound == sim::Time(0)) {
-    if (cell.commands >= 10) text += fmt::format(" c{}", magnitude(cell.commands));
-    if (cell.threads >= 10) text += fmt::format(" t{}", magnitude(cell.threads));
-  }
+  if (cell.commands >= 10 && !is_wiped) text += fmt::format(" c{}", magnitude(cell.commands));
+  if (cell.threads >= 10 && !is_jittered) text += fmt::format(" t{}", magnitude(cell.threads));
   if (cell.locked_keys > 0) text += fmt::format(" locked:{}", cell.locked_keys);
   for (const std::string& warning : cell.warnings) text += " !" + warning;
   return text;
@@ -70,7 +69,7 @@ std::string heading() {
 std::string to_text(const Row& row) {
   std::vector<std::string> columns;
   for (std::size_t column = 0; column < row.cells.size(); ++column)
-    columns.push_back(to_text(row.cells[column], bound_of(row, sizes[column])));
+    columns.push_back(to_text(row, column));
   return join_columns(label(row.call->name, row.situation()), columns);
 }
 

@@ -152,7 +152,8 @@ void World::end_faults() {
 int World::count_locked_keys() const {
   const std::string own_prefix = mcl::own_token_prefix();
   const auto is_own = [&](const mcl::detail::Entry& entry) {
-    return entry.acquisition_id.starts_with(own_prefix);
+    return entry.acquisition_id.starts_with(own_prefix) &&
+           !entry.has_ended(sim::Clock().since_1970() / 1s);
   };
   const auto is_locked = [&](const std::string& key) {
     for (const sim::Server& server : servers) {

@@ -23,6 +23,9 @@ constexpr sim::Time round_trip = 10ms;
 constexpr sim::Time slow_round_trip = 21 * round_trip;
 constexpr sim::Time network_timeout = 1s;
 
+/// The key that the call `nested` locks first.
+constexpr const char* outer_key = "outer/001";
+
 struct Conflict {};
 using Keys = std::vector<std::string>;
 
@@ -69,6 +72,8 @@ class World {
   sim::Process& hold_elsewhere(const Keys& held, const mcl::LockOptions& with, sim::Time time);
   /// Like hold_elsewhere(), for another thread of the measured process.
   void hold_in_thread(const Keys& held, const mcl::LockOptions& with, sim::Time time);
+  /// Runs `main` in another process.
+  void run_elsewhere(std::function<void()> main) { processes_.emplace_back(std::move(main)); }
   /// Makes another process or thread wait for the last key.
   void wait_elsewhere();
   void wait_in_thread();
@@ -76,7 +81,7 @@ class World {
   void join_others();
 
   void end_faults();
-  /// Returns how many keys have an entry of the measured process on any server.
+  /// Returns how many keys have an unexpired entry of the measured process on any server.
   [[nodiscard]] int count_locked_keys() const;
 
   const Kind& kind;
