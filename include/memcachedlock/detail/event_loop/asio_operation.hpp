@@ -42,6 +42,7 @@
 #endif
 
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
+#include "memcachedlock/detail/thread_name.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/lease.hpp"
@@ -371,6 +372,7 @@ class AsioOperation final
     const std::lock_guard lock(loop_context_->mutex);
     std::thread thread(
         [loop_context = loop_context_, run_completion = std::move(completion), signal_mask] {
+          name_this_thread("mcl-handler");
           pthread_sigmask(SIG_SETMASK, &signal_mask, nullptr);
           run_completion();
           const std::lock_guard thread_exit_lock(loop_context->mutex);

@@ -17,6 +17,8 @@
 #include <string>
 #include <thread>
 
+#include "memcachedlock/detail/thread_name.hpp"
+
 namespace memcachedlock::detail {
 
 /// Runs a statement with parameters.
@@ -164,6 +166,7 @@ class CancelOnStop {
   CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
     if (!stop.stop_possible()) return;
     thread_ = std::jthread([&connection, stop](const std::stop_token& destructor_stop) {
+      name_this_thread("mcl-pg-cancel");
       std::stop_source either_stop;
       const std::stop_callback on_caller_stop(stop, [&] { either_stop.request_stop(); });
       const std::stop_callback on_destruction(destructor_stop, [&] { either_stop.request_stop(); });

@@ -17,6 +17,7 @@
 #include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
 #include "callbacks.hpp"
+#include "memcachedlock/detail/thread_name.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,6 +43,7 @@ void in_parallel(Parts& parts, const F& action) {
       // The new thread inherits this mask, so it receives no signals.
       const SignalMask signal_mask;
       threads.emplace_back([&action, &part, &target_queue = helper_threads->callbacks] {
+        name_this_thread("mcl-parallel");
         const Callbacks::Forwarding forwarding(target_queue);
         action(part);
       });

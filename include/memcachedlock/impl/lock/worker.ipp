@@ -21,6 +21,7 @@
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
+#include "memcachedlock/detail/thread_name.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lock_set.hpp"
 
@@ -74,8 +75,10 @@ class LockedWorker::State {
 
   /// Starts the worker thread, which keeps the state alive until it exits.
   static void start(const std::shared_ptr<State>& state) {
-    state->thread_ = std::jthread(
-        [state](const std::stop_token& worker_stop_token) { state->run(worker_stop_token); });
+    state->thread_ = std::jthread([state](const std::stop_token& worker_stop_token) {
+      detail::name_this_thread("mcl-worker");
+      state->run(worker_stop_token);
+    });
   }
 
   void stop_thread() {
@@ -241,6 +244,7 @@ class LockedWorker::State {
     const std::stop_callback on_loss(
         lease.lost(), [&] { fail_and_request_stop(leadership, "the lease was lost"); });
     const std::jthread lease_watcher([&](const std::stop_token& watcher_stop_token) {
+      detail::name_this_thread("mcl-lease");
       stop_function_before_expiry(lease, leadership, watcher_stop_token);
     });
     {

@@ -24,6 +24,7 @@
 #include "../platform/process.hpp"
 #include "../platform/thread_guards.hpp"
 #include "descriptor.hpp"
+#include "memcachedlock/detail/thread_name.hpp"
 
 namespace memcachedlock::detail {
 
@@ -145,7 +146,10 @@ struct InFlightLookups {
     try {
       // The new thread inherits this mask, so signals go to the application's threads.
       const SignalMask signal_mask;
-      std::thread([this, host, shared_lookup = lookup] { run(host, *shared_lookup); }).detach();
+      std::thread([this, host, shared_lookup = lookup] {
+        name_this_thread("mcl-resolve");
+        run(host, *shared_lookup);
+      }).detach();
     } catch (const std::exception& error) {  // Out of threads or memory.
       in_flight.erase(host);
       throw Failure(

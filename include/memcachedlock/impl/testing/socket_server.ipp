@@ -13,6 +13,7 @@
 
 #include "../base/failure.hpp"
 #include "../platform/thread_guards.hpp"
+#include "memcachedlock/detail/thread_name.hpp"
 
 namespace memcachedlock::model {
 
@@ -52,7 +53,10 @@ void SocketServer::resume() {
   // The new thread inherits a mask that blocks signals, so that it does not receive those meant for
   // the application.
   const detail::SignalMask blocked_signals;
-  thread_ = std::jthread([this](const std::stop_token& stop) { serve(stop); });
+  thread_ = std::jthread([this](const std::stop_token& stop) {
+    detail::name_this_thread("mcl-test-server");
+    serve(stop);
+  });
 }
 
 Store& SocketServer::store() {

@@ -1,0 +1,47 @@
+// The library's threads have names.
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+#include <set>
+#include <string>
+
+#include "memcachedlock/memcachedlock.hpp"
+#include "memcachedlock/testing.hpp"
+#include "support/local_server.hpp"
+
+namespace thread_names_test {
+namespace {
+
+namespace mcl = memcachedlock;
+
+std::set<std::string> thread_names() {
+  std::set<std::string> names;
+  for (const auto& task : std::filesystem::directory_iterator("/proc/self/task")) {
+    std::string name;
+    if (std::ifstream(task.path() / "comm") >> name) names.insert(name);
+  }
+  return names;
+}
+
+TEST(ThreadNames, ShowWhichThreadsBelongToTheLibrary) {
+  std::set<std::string> expected = thread_names();
+  expected.insert({"mcl-test-server", "mcl-worker", "mcl-lease", "mcl-renewing", "mcl-watching",
+                   "mcl-watchdog", "mcl-callbacks"});
+
+  const mcl::testing::Server server;
+  const mcl::LockedWorker worker(mcl::MemcachedClient(server.address()), "leader",
+                                 [](const mcl::Lease& lease, const std::stop_token& stop) {
+                                   (void)lease.lost();
+                                   (void)eventually([&] { return stop.stop_requested(); });
+                                 });
+  std::set<std::string> seen;
+  EXPECT_TRUE(eventually([&] {
+    seen.merge(thread_names());
+    return std::ranges::includes(seen, expected);
+  })) << testing::PrintToString(seen);
+}
+
+}  // namespace
+}  // namespace thread_names_test
