@@ -1,7 +1,9 @@
 """A distributed lock for Python, held by the memcachedlock tool while a block runs."""
+import argparse
 import contextlib
 import signal
 import subprocess
+import threading
 
 # Terminals and service managers signal all of an application's processes. The command that holds
 # the lock ignores these signals, so that the lock lasts through a graceful shutdown.
@@ -9,11 +11,49 @@ _SIGNALS = ["HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "TSTP"]
 _HOLD = (f'trap "" {" ".join(_SIGNALS)}; '
          'echo "${MEMCACHEDLOCK_TOKENS:-$MEMCACHEDLOCK_TOKEN}"; exec cat')
 _INTERRUPTED = [-signal.Signals["SIG" + name] for name in _SIGNALS]
+_thread = threading.local()
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message):
+        raise ValueError(message)
+
+
+def _describe(key, options):
+    """Returns the options that decide whether two locks exclude each other."""
+    parser = _Parser(add_help=False, allow_abbrev=False)
+    for name in "--servers", "--prefix", "--scope":
+        parser.add_argument(name, default="")
+    parser.add_argument("--also", action="append", default=[key])
+    parser.add_argument("--slots", type=int, default=1)
+    parser.add_argument("--shared", "-s", action="store_true")
+    parser.add_argument("--wait", "-w")
+    parser.add_argument("--no-wait", "--nonblock", "--nb", "-n", action="store_true")
+    parser.add_argument("-x", "-e", "-F", action="store_true")  # They can be combined with -n.
+    try:
+        found = parser.parse_known_args([str(option) for option in options])[0]
+    except ValueError:
+        return argparse.Namespace(names=set(), is_exclusive=False, has_limit=True)
+    return argparse.Namespace(
+        names={(found.servers, found.prefix, found.scope, str(name)) for name in found.also},
+        is_exclusive=not found.shared and found.slots == 1,
+        has_limit=found.no_wait or found.wait is not None)
 
 
 @contextlib.contextmanager
 def lock(key, *options):
-    """Holds the lock on key, and yields its fencing token. The options are those of `run`."""
+    """Holds the lock on key, and yields its fencing token. The options are those of `run`.
+
+    Raises RuntimeError if the lock is not acquired or is lost, or if the thread would wait for
+    itself without a limit.
+    """
+    wanted = _describe(key, options)
+    held = vars(_thread).setdefault("held", [])
+    if not wanted.has_limit and any(
+            other.names & wanted.names and (other.is_exclusive or wanted.is_exclusive)
+            for other in held):
+        raise RuntimeError(f"deadlock: this thread already holds the lock {key}, which is not "
+                           "reentrant; lock it only once")
     command = ["memcachedlock", "run", f"--key={key}", *options, "--", "sh", "-c", _HOLD]
     while True:
         # Leaving this block closes the pipes, which ends cat and releases the lock.
@@ -27,7 +67,11 @@ def lock(key, *options):
                 holder.send_signal(signal.SIGKILL if ignores_sigterm else signal.SIGTERM)
                 raise
             if line:
-                yield line.strip()
+                held.append(wanted)
+                try:
+                    yield line.strip()
+                finally:
+                    held.remove(wanted)
         # Keep waiting if a signal ended the tool's wait but this process has survived it.
         if line or holder.returncode not in _INTERRUPTED:
             break

@@ -99,6 +99,42 @@ class PythonLock(unittest.TestCase):
         tool("break", self.id(), "--yes")
         self.finish(holder, f"the lock {self.id()} was lost: status 75\n")
 
+    def nest(self, outer, inner, inner_key=None):
+        setup = f"outer = lock({self.id()!r}, *{outer!r}); outer.__enter__()"
+        if inner_key:
+            setup += f"; sys.argv[1] = {inner_key!r}"
+        service = self.start(setup, *inner)
+        return service.communicate("\n", timeout=60)[0]
+
+    def test_waiting_for_itself_is_an_error(self):
+        for outer, inner, inner_key in [
+                ([], [], None), ([], ["-s"], None), (["--shared"], [], None),
+                (["--slots=2"], [], None), (["--scope", "a"], ["--scope=a"], None),
+                (["--also", "second"], [], "second")]:
+            self.assertIn("deadlock: this thread already holds", self.nest(outer, inner, inner_key))
+
+    def test_other_nesting_works(self):
+        for outer, inner in [(["-s"], ["--shared"]), (["--slots", "2"], ["--slots", "2"]),
+                             ([], ["--scope", "other"]), ([], ["--prefix=other:"])]:
+            self.assertEqual(self.nest(outer, inner), "held\n")
+        for inner in ["--no-wait"], ["-xn"], ["-w", "10ms"], ["--wait=10ms"]:
+            self.assertIn("was not acquired: status 1", self.nest([], inner))
+        self.assertIn("status 64", self.nest([], ["--slots", "many"]))
+
+    def test_a_thread_waits_for_other_threads_and_can_lock_again(self):
+        setup = f"""
+import threading, time
+with lock({self.id()!r}): pass
+entered = threading.Event()
+def hold():
+    with lock({self.id()!r}):
+        entered.set()
+        time.sleep(0.2)
+threading.Thread(target=hold).start()
+entered.wait()
+"""
+        self.finish(self.start(setup), "held\n")
+
     def test_best_effort_mode_needs_no_token(self):
         self.finish(self.start("", "--best-effort"), "held\n")
 
