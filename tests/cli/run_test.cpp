@@ -226,6 +226,21 @@ TEST_F(Cli, VerboseNamesTheHolderWhenAWaitBegins) {
   std::ofstream(file("go")).put('\n');
 }
 
+TEST_F(Cli, VerboseNamesTheHolderOrTheReservationWithoutWaiting) {
+  const Program holder(line({"run", "held", "--shell", wait_for(file("go"))}));
+  holder_of("held");
+  ASSERT_EQ(run({"run", "reserved", "--at-least", "1h", "--", "true"}).status, 0);
+  for (const std::string key : {"held", "reserved"}) {
+    const Ended ended = run({"run", key, "--verbose", "--no-wait", "--", "true"});
+    EXPECT_EQ(ended.status, 1);
+    const std::string pattern =
+        "^memcachedlock: not waiting for the lock \"(\\w+)\", \\1 by \\S+:[0-9]+\n";
+    EXPECT_TRUE(std::regex_search(ended.errors, std::regex(pattern))) << ended.errors;
+    EXPECT_EQ(run({"run", key, "--no-wait", "--", "true"}).errors, "");
+  }
+  std::ofstream(file("go")).put('\n');
+}
+
 TEST_F(Cli, TheCommandGetsSystemdsWatchdogOnlyIfThatWasForTheProgram) {
   const std::string inner = "export WATCHDOG_PID=$$ LISTEN_PID=1; exec " + patient_program +
                             " --servers " + server.address() +
