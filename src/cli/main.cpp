@@ -46,7 +46,9 @@ struct CommandLine {
   void add_lock_loss_options(CLI::App& command);
   void add_admin_commands();
   void add_servers_command();
-  void add_key_option(CLI::App& command, const std::string& help_text);
+  void add_break_command();
+  CLI::Option* add_key_option(CLI::App& command, const std::string& help_text);
+  CLI::Option* add_holder_option(CLI::App& command, const std::string& help_text);
   /// Parses the command line. For `run`, the words after `--` are the command to execute. Throws
   /// CLI::ParseError and UsageError.
   void parse(std::vector<std::string> arguments);
@@ -120,6 +122,8 @@ CLI::Option* add_number_option(CLI::App& app, const std::string& name, int& numb
   return app.add_option(name, number, help_text)->transform(without_leading_zeros)->type_name("N");
 }
 
+bool is_option(const std::string& word) { return word.starts_with('-'); }
+
 /// Returns the name of the subcommand: the first word that is neither an option nor the value of a
 /// common option. Returns an empty string if there is none.
 std::string find_subcommand(const CLI::App& app, std::vector<std::string>::const_iterator begin,
@@ -154,12 +158,19 @@ CommandLine::CommandLine() {
 
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
 /// with a dash.
-void CommandLine::add_key_option(CLI::App& command, const std::string& help_text) {
+CLI::Option* CommandLine::add_key_option(CLI::App& command, const std::string& help_text) {
   // Without option_text(), --help would label both KEY and --key as REQUIRED, although one of them
   // is enough.
-  command.add_option("KEY,--key", key, help_text + " (write --key=KEY if it begins with a dash)")
+  return command
+      .add_option("KEY,--key", key, help_text + " (write --key=KEY if it begins with a dash)")
       ->required()
       ->option_text("TEXT");
+}
+
+CLI::Option* CommandLine::add_holder_option(CLI::App& command, const std::string& help_text) {
+  const auto parse_value = [this](const std::string& text) { list.holder = Holder::parse(text); };
+  return command.add_option_function<std::string>("--holder", parse_value, help_text)
+      ->type_name("HOST:PID");
 }
 
 void CommandLine::add_common_options() {
@@ -360,6 +371,7 @@ void CommandLine::add_admin_commands() {
   CLI::App* list_command =
       add_command("list", "List all locks", [this] { return cli::list(common, list); });
   list_command->add_flag("--names", list.prints_only_keys, "Print only the keys, one per line");
+  add_holder_option(*list_command, "List only the locks of this process");
   add_duration_option(*list_command, "--within",
                       "Limit the total time for listing all servers (default: 1m)",
                       [this](milliseconds time) { list.time_limit = time; });
@@ -371,15 +383,28 @@ void CommandLine::add_admin_commands() {
   add_number_option(*top_command, "--count,-n", top.count,
                     "Exit after N updates (default: no limit)")
       ->check(CLI::Range(1, std::numeric_limits<int>::max()));
-  CLI::App* break_command =
-      add_command("break", "Force the release of a lock whose holder has crashed or hangs",
-                  [this] { return cli::break_lock(common, key, skips_confirmation); });
-  add_key_option(*break_command, "Release this key");
-  break_command->add_flag("--yes,-y", skips_confirmation, "Skip the confirmation prompt");
+  add_break_command();
   add_command("doctor", "Check the health and configuration of the servers",
               [this] { return doctor(common, fails_on_expiring_cert); })
       ->add_flag("--fail-on-expiry", fails_on_expiring_cert,
                  "Exit with status 1 if a certificate expires within two weeks");
+}
+
+void CommandLine::add_break_command() {
+  CLI::App& command =
+      *app.add_subcommand("break", "Force the release of a lock whose holder has crashed or hangs");
+  CLI::Option* const key_option = add_key_option(command, "Release this key")->required(false);
+  add_holder_option(command, "Release all locks of this process instead of one key");
+  command.add_flag("--yes,-y", skips_confirmation, "Skip the confirmation prompt");
+  command.callback([this, key_option] {
+    const bool has_key = key_option->count() > 0;
+    if (has_key && list.holder) throw UsageError("specify either KEY or --holder, not both");
+    if (!has_key && !list.holder) throw CLI::RequiredError("--key");
+    action = [this] {
+      return list.holder ? break_locks_of(common, *list.holder, skips_confirmation)
+                         : cli::break_lock(common, key, skips_confirmation);
+    };
+  });
 }
 
 void CommandLine::add_servers_command() {
@@ -437,7 +462,16 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   }
   std::for_each(arguments.begin(), arguments.end(), escape_argument);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects reverse order
-  app.parse(arguments);
+  try {
+    app.parse(arguments);
+  } catch (const CLI::Success&) {
+    // If the `--` before a command is missing, a -h or --version is meant for that command.
+    // Printing ours would skip the job with status 0.
+    const std::vector<std::string> extras = app.remaining(/*recurse=*/true);
+    if (app.got_subcommand("run") && !std::ranges::all_of(extras, is_option))
+      throw CLI::ExtrasError(extras);
+    throw;
+  }
   common.color = color_mode == "always" || (color_mode == "auto" && isatty(STDOUT_FILENO) != 0 &&
                                             std::getenv("NO_COLOR") == nullptr);
   if (!app.got_subcommand("run")) return;
@@ -467,8 +501,6 @@ std::string join_up_to_first_option(const std::vector<std::string>& words) {
 }
 
 constexpr const char* key_with_dash_advice = "; if the key begins with a dash, write --key=-NAME";
-
-bool is_option(const std::string& word) { return word.starts_with('-'); }
 
 std::string explain_missing_command(const CommandLine& command_line,
                                     const std::vector<std::string>& arguments,

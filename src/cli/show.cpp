@@ -221,6 +221,18 @@ void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const Lock
   rows.back().push_back(lock.moves_to);
 }
 
+std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_server_column,
+                              bool use_color) {
+  std::vector<std::vector<std::string>> rows{lock_table_header()};
+  if (shows_server_column) rows.front().emplace_back("SERVER");
+  for (const LockStatus& lock : locks) {
+    rows.push_back(lock_table_row(lock));
+    if (shows_server_column) rows.back().push_back(lock.server);
+    add_moves_to_column(rows, lock);
+  }
+  return format_table(rows, use_color);
+}
+
 std::string format_waiters(const LockStatus& lock) {
   constexpr std::size_t max_waiters_shown = 3;
   std::string text;

@@ -50,6 +50,9 @@ std::vector<std::string> lock_table_row(const LockStatus& lock);
 /// and adds the heading "MOVES TO" if it is missing. Call this after all other cells of the row
 /// have been added.
 void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
+/// Formats the table of the subcommand `list`.
+std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_server_column,
+                              bool use_color);
 /// Returns "host:pid" for the first few waiters in the queue, followed by the number of remaining
 /// ones.
 std::string format_waiters(const LockStatus& lock);

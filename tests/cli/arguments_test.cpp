@@ -111,6 +111,22 @@ TEST_F(Arguments, AServerThatIsGoneKeepsItsBrackets) {
   EXPECT_NE(ended.errors.find("remove the brackets"), std::string::npos) << ended.errors;
 }
 
+TEST_F(Arguments, AJobsHelpOptionDoesNotSkipTheJobSilently) {
+  for (const Words& options : std::vector<Words>{
+           {"-h", "db1"}, {"-hdb1"}, {"-sh", "/srv"}, {"--help"}, {"--version", "4"}}) {
+    Words words{"run", "nightly", "-n", "backup"};
+    words.insert(words.end(), options.begin(), options.end());
+    const Ended ended = run(words);
+    EXPECT_EQ(ended.status, 64) << options.front();
+    EXPECT_NE(ended.errors.find("put the command after --"), std::string::npos) << ended.errors;
+  }
+  for (const Words& words : std::vector<Words>{{"run", "-h"},
+                                               {"run", "nightly", "--unknown", "--help"},
+                                               {"run", "nightly", "--version"},
+                                               {"inspect", "a", "b", "-h"}})
+    EXPECT_EQ(run(words).status, 0) << words.back();
+}
+
 TEST_F(Arguments, AnErrorShowsAWordAsItIsWritten) {
   const Ended ended = run({"inspect", "job", "[x]", "y"});
   EXPECT_NE(ended.errors.find("unexpected arguments: [x] y"), std::string::npos) << ended.errors;

@@ -16,6 +16,7 @@
 #include "support/key_at.hpp"
 #include "support/patient_client.hpp"
 #include "support/queued.hpp"
+#include "support/skip_restart_guard.hpp"
 
 namespace run_outage_test {
 namespace {
@@ -66,13 +67,7 @@ TEST_F(Cli, AServerThatIsBackInTimeIsNotNoticed) {
 TEST_F(Cli, AMajorityOutlivesAServer) {
   std::array<LocalServer, 2> others;
   const std::string all = server.address() + "," + others[0].address() + "," + others[1].address();
-  for (LocalServer* const one : {&server, &others[0], &others[1]}) {
-    // Makes the server's memory look old, because the restart guard waits after a start.
-    ASSERT_TRUE(mcl::Lock(patient_client(all), "first").try_lock());
-    std::string item = one->get("memcachedlock:^server");
-    item = std::regex_replace(item, std::regex("^((\\S+ ){4})\\S+"), "$011");
-    one->ask("set memcachedlock:^server 0 0 " + std::to_string(item.size()) + "\r\n" + item);
-  }
+  for (LocalServer* const one : {&server, &others[0], &others[1]}) skip_restart_guard(*one, all);
   const std::string script = "echo $MEMCACHEDLOCK_TOKENS; " + wait_for(file("go")) + "; echo done";
   // Each command with this limit is tried again, or waits, if a server that runs is too slow.
   const auto command = [&](Words words) {

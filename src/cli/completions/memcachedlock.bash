@@ -93,9 +93,9 @@ _memcachedlock() {
             --kill-mode --note --shell --command --no-fork --verbose --key -- $common"
           ;;
         inspect) choices="--key $common" ;;
-        list) choices="--names --within $common" ;;
+        list) choices="--names --holder --within $common" ;;
         top) choices="--interval --count $common" ;;
-        break) choices="--yes --key $common" ;;
+        break) choices="--yes --holder --key $common" ;;
         doctor) choices="--fail-on-expiry $common" ;;
         servers) choices="show move --to --wait --gone --begin --finish --yes $common" ;;
         *) choices=$common ;;

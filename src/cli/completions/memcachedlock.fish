@@ -89,6 +89,7 @@ complete -c memcachedlock -n $run -l command -x -d 'Run this command with /bin/s
 
 complete -c memcachedlock -n $run -l key -x -a '(__memcachedlock_keys)' -d 'Specify a key that begins with a dash'
 complete -c memcachedlock -n '__fish_seen_subcommand_from list' -l names -d 'Print only the keys'
+complete -c memcachedlock -n '__fish_seen_subcommand_from list break' -l holder -x -d 'Select all locks of this process (host:pid)'
 complete -c memcachedlock -n '__fish_seen_subcommand_from list' -l within -x -a '200ms 1s' -d 'Limit the total time for listing all servers'
 complete -c memcachedlock -n '__fish_seen_subcommand_from top' -s d -l interval -x -a '1s 5s' -d 'Set the refresh interval'
 complete -c memcachedlock -n '__fish_seen_subcommand_from top' -s n -l count -x -d 'Exit after this many updates'

@@ -1,0 +1,140 @@
+// The `break` subcommand, for one key or for all locks of one process.
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <nlohmann/json.hpp>
+#include <string>
+#include <vector>
+
+#include "cli/commands.hpp"
+#include "cli/exit_status.hpp"
+#include "cli/holder.hpp"
+#include "cli/show.hpp"
+#include "cli/streams.hpp"
+#include "memcachedlock/inspect.hpp"
+
+namespace memcachedlock::cli {
+
+namespace {
+
+/// Shows `subject`, and asks the user to confirm.
+bool ask_to_confirm_break(const std::string& subject, const std::string& question) {
+  if (isatty(STDIN_FILENO) == 0) {
+    throw UsageError(
+        "break requires confirmation, but standard input is not a terminal; use --yes");
+  }
+  prompt(fmt::format(
+      "{}If the holder is still running, it will not notice until its next renewal.\n{} [y/N] ",
+      subject, question));
+  return read_confirmation();
+}
+
+enum class BreakOutcome { freed, reserved, changed, failed, canceled };
+
+const char* name_of(BreakOutcome outcome) {
+  constexpr std::array names{"freed", "reserved", "changed", "failed", "canceled"};
+  return names.at(static_cast<std::size_t>(outcome));
+}
+
+/// Removes only the holder's own entries, and only those that the user has seen.
+BreakOutcome break_entries_of(const Holder& holder, const MemcachedClient& client,
+                              LockStatus lock) {
+  // The holder may have finished its job while the user was reading the prompt.
+  const auto current = inspect(client, lock.key);
+  if (current && current->reserved) return BreakOutcome::reserved;
+
+  std::erase_if(lock.holders, [&](const Participant& other) { return !holder.is(other); });
+  return memcachedlock::break_lock(client, lock) == Broken::freed ? BreakOutcome::freed
+                                                                  : BreakOutcome::changed;
+}
+
+std::string describe(BreakOutcome outcome, const LockStatus& lock, const Holder& holder) {
+  const std::string key = printable(lock.key);
+  switch (outcome) {
+    case BreakOutcome::freed:
+      return fmt::format("freed {}\n", key);
+    case BreakOutcome::reserved:
+      return fmt::format("{} stays reserved, because breaking it could let a job run twice\n", key);
+    case BreakOutcome::changed:
+      return fmt::format("{} is no longer held by {}\n", key, printable(holder.to_string()));
+    case BreakOutcome::failed:
+      return fmt::format("{} could not be freed\n", key);
+    case BreakOutcome::canceled:
+      break;
+  }
+  return {};
+}
+
+}  // namespace
+
+int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation) {
+  const MemcachedClient client = common.connect();
+  const auto lock = inspect(client, key, common.scope);
+  const bool is_confirmed =
+      !lock || skips_confirmation ||
+      ask_to_confirm_break(format_details(*lock, client.options().best_effort, common.color),
+                           "Break the lock?");
+  if (!is_confirmed) warn("canceled; the lock was not changed");
+
+  const bool was_freed =
+      lock && is_confirmed && memcachedlock::break_lock(client, *lock) == Broken::freed;
+  if (common.json) {
+    const nlohmann::json result{{"freed", was_freed},
+                                {"holder", lock ? to_json(*lock) : nlohmann::json(nullptr)}};
+    print(fmt::format("{}\n", format_json(result)));
+  } else if (was_freed) {
+    print(fmt::format("freed {}, which {} held\n", printable(key), format_holder(*lock)));
+  } else if (!lock) {
+    print(fmt::format("{} is free\n", printable(key)));
+  } else if (is_confirmed) {
+    print(fmt::format("{} is no longer held by {}, so nothing was changed\n", printable(key),
+                      format_holder(*lock)));
+  }
+  return was_freed ? status::success : status::negative_result;
+}
+
+int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips_confirmation) {
+  const MemcachedClient client = common.connect();
+  Listing listing = list_locks_of(holder, client, common.scope, default_listing_time_limit);
+  const std::vector<LockStatus>& locks = listing.locks;
+  if (locks.empty()) warn_of_no_locks(holder, listing);
+
+  const auto breakable_count = std::ranges::count(locks, false, &LockStatus::reserved);
+  const bool is_confirmed =
+      breakable_count == 0 || skips_confirmation ||
+      ask_to_confirm_break(
+          format_lock_table(locks, client.servers().size() > 1, common.color),
+          fmt::format("Break {} lock{} of {}?", breakable_count, breakable_count == 1 ? "" : "s",
+                      printable(holder.to_string())));
+  if (!is_confirmed) warn("canceled; no lock was changed");
+
+  std::vector outcomes(locks.size(), is_confirmed ? BreakOutcome::failed : BreakOutcome::canceled);
+  for_each_lock(listing, [&](std::size_t index) {
+    if (locks[index].reserved) {
+      outcomes[index] = BreakOutcome::reserved;
+    } else if (is_confirmed) {
+      outcomes[index] = break_entries_of(holder, client, locks[index]);
+    }
+  });
+
+  const bool is_complete = listing.exit_status == status::success;
+  nlohmann::json json_locks = nlohmann::json::array();
+  for (std::size_t index = 0; index < locks.size(); ++index) {
+    json_locks.emplace_back(to_json(locks[index]))["outcome"] = name_of(outcomes[index]);
+    if (!common.json) print(describe(outcomes[index], locks[index], holder));
+  }
+  if (common.json) print(format_json({{"complete", is_complete}, {"locks", json_locks}}) + '\n');
+  if (!is_complete) {
+    warn(
+        fmt::format("{} may still hold locks that these errors have hidden; repeat the command "
+                    "when the servers can be listed, or break each key by its name",
+                    printable(holder.to_string())));
+    return listing.exit_status;
+  }
+  const bool has_freed_any = std::ranges::count(outcomes, BreakOutcome::freed) > 0;
+  return has_freed_any ? status::success : status::negative_result;
+}
+
+}  // namespace memcachedlock::cli

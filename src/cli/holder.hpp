@@ -1,0 +1,32 @@
+// Finds the locks of one process, for `list --holder` and `break --holder`.
+#pragma once
+
+#include <string>
+
+#include "cli/listing.hpp"
+
+namespace memcachedlock::cli {
+
+/// A process, as the tool prints it in the column HOLDER.
+struct Holder {
+  /// Parses HOST:PID. Throws UsageError.
+  static Holder parse(const std::string& text);
+
+  [[nodiscard]] std::string to_string() const { return host + ':' + std::to_string(pid); }
+  [[nodiscard]] bool is(const Participant& participant) const {
+    return participant.pid == pid && participant.host == host;
+  }
+
+  std::string host;
+  int pid = 0;
+};
+
+/// Like list_all_servers(), but returns only the locks that `holder` holds or reserves, sorted by
+/// key.
+Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const std::string& scope,
+                      milliseconds time_limit);
+
+/// Says that the holder has no locks, or none on the servers that were listed.
+void warn_of_no_locks(const Holder& holder, const Listing& listing);
+
+}  // namespace memcachedlock::cli

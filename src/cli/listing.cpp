@@ -1,0 +1,63 @@
+#include "cli/listing.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <deque>
+#include <future>
+#include <iterator>
+
+#include "cli/each_server.hpp"
+#include "cli/report_errors.hpp"
+#include "cli/scope.hpp"
+
+namespace memcachedlock::cli {
+
+namespace {
+
+void report_errors_in(Listing& listing, const std::function<void()>& action) {
+  const int result = report_errors([&] {
+    action();
+    return status::success;
+  });
+  listing.exit_status = std::max(listing.exit_status, result);
+}
+
+}  // namespace
+
+Listing list_all_servers(const MemcachedClient& client, const std::string& scope,
+                         milliseconds time_limit) {
+  const auto deadline = std::chrono::steady_clock::now() + time_limit;
+  auto responses = query_each_server(client, time_limit, [&](const ServerAddress& server) {
+    const auto remaining =
+        std::chrono::ceil<milliseconds>(deadline - std::chrono::steady_clock::now());
+    return list_locks(client, server, std::max(remaining, milliseconds(1)));
+  });
+
+  Listing listing;
+  for (auto& response : responses) {
+    report_errors_in(listing, [&] {
+      std::vector<LockStatus> server_locks = response.get();
+      std::ranges::move(server_locks, std::back_inserter(listing.locks));
+    });
+  }
+  const Scope selected(client, scope);
+  std::erase_if(listing.locks, [&](const LockStatus& lock) { return !selected.contains(lock); });
+  return listing;
+}
+
+void for_each_lock(Listing& listing, const std::function<void(std::size_t)>& request) {
+  constexpr std::size_t max_concurrent_requests = 32;
+  std::deque<std::future<void>> in_flight;
+  const auto finish_oldest = [&] {
+    report_errors_in(listing, [&] { in_flight.front().get(); });
+    in_flight.pop_front();
+  };
+  for (std::size_t index = 0; index < listing.locks.size(); ++index) {
+    if (in_flight.size() == max_concurrent_requests) finish_oldest();
+    // If no thread can be created, the request is deferred until its result is read.
+    in_flight.push_back(std::async(std::launch::async | std::launch::deferred, request, index));
+  }
+  while (!in_flight.empty()) finish_oldest();
+}
+
+}  // namespace memcachedlock::cli

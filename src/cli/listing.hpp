@@ -1,0 +1,31 @@
+// Collects the locks of all servers, and applies a request to many of them.
+#pragma once
+
+#include <cstddef>
+#include <functional>
+#include <vector>
+
+#include "cli/exit_status.hpp"
+#include "cli/options.hpp"
+#include "memcachedlock/inspect.hpp"
+
+namespace memcachedlock::cli {
+
+constexpr milliseconds default_listing_time_limit{60'000};
+
+struct Listing {
+  std::vector<LockStatus> locks;
+  /// The status of the worst error that was reported, in which case locks may be missing.
+  int exit_status = status::success;
+};
+
+/// Returns the locks in `scope`, or in all scopes if it is empty. If a server cannot be listed,
+/// reports the error instead of throwing, because the locks of the others are still of use.
+Listing list_all_servers(const MemcachedClient& client, const std::string& scope,
+                         milliseconds time_limit);
+
+/// Calls `request` with the index of each lock, reports its errors, and raises the exit status
+/// accordingly. The calls run concurrently, so that the timeouts at a hung server do not add up.
+void for_each_lock(Listing& listing, const std::function<void(std::size_t)>& request);
+
+}  // namespace memcachedlock::cli

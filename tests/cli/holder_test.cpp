@@ -1,0 +1,208 @@
+// `list --holder` and `break --holder`: all locks of one process.
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <array>
+#include <atomic>
+#include <csignal>
+#include <map>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "cli/cli_fixture.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/contains.hpp"
+#include "support/key_at.hpp"
+#include "support/patient_client.hpp"
+#include "support/skip_restart_guard.hpp"
+
+namespace holder_test {
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+using Outcomes = std::map<std::string, std::string>;
+
+std::string holder_named(pid_t process) {
+  std::array<char, 256> host{};
+  gethostname(host.data(), host.size() - 1);
+  return host.data() + (':' + std::to_string(process));
+}
+
+std::string this_process() { return holder_named(getpid()); }
+
+Outcomes outcomes_in(const Ended& ended) {
+  Outcomes outcomes;
+  const Json result = Json::parse(ended.output);
+  for (const Json& lock : result["locks"]) outcomes[lock["key"]] = lock["outcome"];
+  return outcomes;
+}
+
+using HolderOption = Cli;
+
+TEST_F(HolderOption, FreesTheLocksOfOneProcessInAllScopes) {
+  const auto client = patient_client(server.address());
+  const std::string long_key(500, 'k');
+  mcl::LockSet plain(client, {"a", "-b", long_key}, {.timeout = 1h});
+  mcl::Lock scoped(client, "a", {.timeout = 1h, .scope = "s"});
+  mcl::Lock reader(client, "read", {.timeout = 1h, .mode = mcl::Mode::shared});
+  mcl::Lock slot(client, "slots", {.timeout = 1h, .slots = 2});
+  mcl::Lock job(client, "job", {.timeout = 1h, .at_least = 1h});
+  const Program other_reader(line({"run", "read", "--shared", "-c", wait_for(file("go"))}));
+  const Program other_slot(line({"run", "slots", "--slots", "2", "-c", wait_for(file("go"))}));
+  const Program other_writer(line({"run", "other", "-c", wait_for(file("go"))}));
+  for (const char* const key : {"read", "slots", "other"}) holder_of(key);
+  plain.lock(), scoped.lock(), reader.lock(), slot.lock(), job.lock();
+  ASSERT_EQ(job.release(), mcl::Release::released);
+
+  EXPECT_EQ(Json::parse(run({"list", "--holder", this_process(), "--json"}).output).size(), 7U);
+  EXPECT_EQ(run({"list", "--holder", this_process(), "--scope", "s", "--names"}).output, "a\n");
+  EXPECT_EQ(run({"break", "--holder", this_process()}).status, 64);  // There is no terminal.
+  ASSERT_TRUE(plain.extend());
+
+  const Ended broken = run({"break", "--holder", this_process(), "--yes"});
+  EXPECT_EQ(broken.status, 0) << broken.errors;
+  EXPECT_TRUE(contains(broken.output, "freed s^a\n")) << broken.output;
+  EXPECT_TRUE(contains(broken.output, "job stays reserved")) << broken.output;
+  EXPECT_FALSE(scoped.extend() || reader.extend() || slot.extend());
+  for (const std::string& key : plain.keys()) EXPECT_FALSE(mcl::inspect(client, key));
+  EXPECT_EQ(inspect("read")["holders"][0]["pid"], other_reader.pid());
+  EXPECT_EQ(inspect("slots")["holders"][0]["pid"], other_slot.pid());
+  EXPECT_EQ(inspect("other")["holders"][0]["pid"], other_writer.pid());
+
+  // Only the reservation is left, so there is nothing to confirm.
+  const Ended again = run({"break", "--holder", this_process(), "--json"});
+  EXPECT_EQ(again.status, 1);
+  EXPECT_EQ(outcomes_in(again), (Outcomes{{"job", "reserved"}}));
+  std::ofstream(file("go")).put('\n');
+}
+
+TEST_F(HolderOption, ExplainsABadArgumentAndAHolderWithoutLocks) {
+  for (const char* const text :
+       {"", "host", "12", ":12", "host:", "host:0", "host:-1", "host:12x", "host:99999999999"}) {
+    for (const char* const command : {"list", "break"}) {
+      const Ended ended = run({command, "--holder", text});
+      EXPECT_EQ(ended.status, 64) << text;
+      EXPECT_TRUE(contains(ended.errors, "write HOST:PID")) << ended.errors;
+    }
+  }
+  EXPECT_TRUE(contains(run({"break", "key", "--holder", "host:1"}).errors, "not both"));
+  EXPECT_TRUE(contains(run({"break"}).errors, "KEY is required"));
+
+  mcl::Lock lock(patient_client(server.address()), "key");
+  lock.lock();
+  const std::string other_host = "other:" + std::to_string(getpid());
+  const Ended listed = run({"list", "--holder", other_host});
+  const Ended broken = run({"break", "--holder", other_host});
+  EXPECT_EQ(listed.status, 0);
+  EXPECT_EQ(broken.status, 1);
+  for (const Ended& ended : {listed, broken}) {
+    EXPECT_EQ(ended.output, "");
+    EXPECT_TRUE(contains(ended.errors, other_host + " holds no locks")) << ended.errors;
+  }
+}
+
+TEST_F(HolderOption, FreesWhatItCanIfAServerIsDown) {
+  LocalServer second;
+  const std::string both = server.address() + "," + second.address();
+  const auto client = patient_client(both);
+  const std::string reachable = key_at(client, server.address());
+  mcl::LockSet set(client, {reachable, key_at(client, second.address())}, {.timeout = 1h});
+  set.lock();
+  second.stop();
+
+  const Ended ended = run_at(both, {"break", "--holder", this_process(), "--yes", "--json"});
+  EXPECT_EQ(ended.status, 69);
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{reachable, "freed"}}));
+  EXPECT_EQ(Json::parse(ended.output)["complete"], false);
+  EXPECT_TRUE(contains(ended.errors, second.address())) << ended.errors;
+  EXPECT_TRUE(contains(ended.errors, "may still hold locks")) << ended.errors;
+  EXPECT_TRUE(contains(run_at(both, {"list", "--holder", this_process()}).errors, "is incomplete"));
+}
+
+TEST_F(HolderOption, FindsAMajorityHolderThatLacksTheFirstReplica) {
+  const LocalServer second;
+  const LocalServer third;
+  const std::string all = server.address() + "," + second.address() + "," + third.address();
+  const auto client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
+    skip_restart_guard(*one, all);
+
+  Program holder(
+      command_line(all, {"run", key, "--majority", "--lease", "1h", "-c", "echo up; sleep 300"}));
+  ASSERT_TRUE(holder.says("up"));
+  const std::string third_replica = "memcachedlock:^2^" + key;
+  ASSERT_TRUE(
+      eventually([&] { return !(second.get(third_replica) + third.get(third_replica)).empty(); }));
+  holder.signal(SIGSTOP);
+  (void)server.ask("delete memcachedlock:" + key);
+
+  // A waiter keeps the first replica for only 500 ms, so new ones keep arriving.
+  std::atomic<int> acquired_count = 0;
+  std::vector<std::jthread> waiters;
+  for (int index = 0; index < 2; ++index) {
+    waiters.emplace_back([&](const std::stop_token& stop) {
+      mcl::MajorityLock lock(client, key, {.timeout = 1h});
+      while (!stop.stop_requested() && !lock.try_lock_for(400ms)) {
+      }
+      if (lock.owns_lock()) ++acquired_count;
+    });
+  }
+  const std::string frozen = holder_named(holder.pid());
+  const auto is_listed_with_waiter = [&] {
+    const Json locks = Json::parse(run_at(all, {"list", "--json"}).output);
+    return locks.size() == 1 && locks[0]["holders"][0]["pid"] == getpid();
+  };
+  ASSERT_TRUE(eventually(is_listed_with_waiter));
+  // Even two listings can miss a lock whose first replica keeps changing hands.
+  Ended ended;
+  EXPECT_TRUE(eventually([&] {
+    ended = run_at(all, {"list", "--holder", frozen, "--names"});
+    return !ended.output.empty();
+  }));
+  EXPECT_EQ(ended.output, key + "\n");
+
+  EXPECT_EQ(acquired_count, 0);
+  EXPECT_TRUE(eventually([&] {
+    ended = run_at(all, {"break", "--holder", frozen, "--yes", "--json"});
+    return !outcomes_in(ended).empty();
+  }));
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "freed"}})) << ended.errors;
+  EXPECT_TRUE(eventually([&] { return acquired_count == 2; }));
+}
+
+TEST_F(Terminal, BreakShowsAllLocksOfAHolderAndAsksOnce) {
+  const auto client = patient_client(server.address());
+  mcl::LockSet set(client, {"first", "second"}, {.timeout = 1h});
+  mcl::Lock released(client, "released", {.timeout = 1h});
+  mcl::Lock job(client, "job", {.timeout = 1h, .at_least = 1h});
+  set.lock(), released.lock(), job.lock();
+  shell.type("$P inspect first\n");
+  ASSERT_TRUE(shell.says("list --holder " + this_process()));
+
+  const std::string command = "$P break --holder " + this_process() + "; echo sta''tus=$?\n";
+  shell.type(command);
+  ASSERT_TRUE(shell.says("Break 4 locks of " + this_process() + "? [y/N]"));
+  EXPECT_TRUE(contains(shell.output(), "second")) << shell.output();
+  shell.type("n\n");
+  ASSERT_TRUE(shell.says("status=1"));
+  EXPECT_TRUE(set.extend());
+
+  const std::size_t start = shell.output().size();
+  shell.type(command);
+  ASSERT_TRUE(shell.says_after(start, "[y/N]"));
+  ASSERT_EQ(job.release(), mcl::Release::released);
+  ASSERT_EQ(released.release(), mcl::Release::released);
+  released.lock();
+  shell.type("y\n");
+  ASSERT_TRUE(shell.says("status=0"));
+  EXPECT_TRUE(contains(shell.output(), "released is no longer held by")) << shell.output();
+  EXPECT_TRUE(released.extend());
+  EXPECT_EQ(inspect("job")["state"], "reserved");
+  EXPECT_TRUE(inspect("first").is_null() && inspect("second").is_null());
+}
+
+}  // namespace
+}  // namespace holder_test
