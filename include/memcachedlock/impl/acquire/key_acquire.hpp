@@ -48,11 +48,11 @@ class SingleAcquire;
 /// How far the batches of a set have brought a key whose acquire has not taken its first step.
 struct PrefetchState {
   enum class Kind {
-    unsent,       ///< `unsent_acquire` has a request for the next batch to its server.
-    not_batched,  ///< The key is reentered, or will send its own request.
-    may_succeed,  ///< The batches are complete, and nothing in their responses suggests a wait.
-    has_failed,   ///< Too many of the key's servers have failed.
-    must_wait     ///< Another client holds the key, or another thread is ahead of this one.
+    unsent,         ///< `unsent_acquire` has a request for the next batch to its server.
+    not_batched,    ///< The key is reentered, or will send its own request.
+    may_succeed,    ///< A batch has responded, and nothing in its response suggests a wait.
+    lacks_servers,  ///< Too few servers are prepared and have not failed.
+    must_wait       ///< Another client holds the key, or another thread is ahead of this one.
   };
   Kind kind;
   SingleAcquire* unsent_acquire = nullptr;

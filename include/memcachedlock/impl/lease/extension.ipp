@@ -1,6 +1,7 @@
 #include "extension.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <exception>
 #include <set>
 #include <utility>
@@ -95,6 +96,7 @@ bool Extension::finish() {
   bool is_any_key_lost = false;
   std::exception_ptr first_error;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
+    assert(replicas.size() <= (lease.spec().is_majority() ? max_replicas : 1));
     const auto failed_call = std::ranges::find_if(
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
     const bool has_quorum = has_renewed_quorum(lease, replicas);

@@ -136,7 +136,6 @@ class ServerBatches {
     for (std::size_t key_index = 0; key_index < leases_.size(); ++key_index) {
       const auto first = next_call;
       while (next_call != calls_.end() && next_call->key_index == key_index) ++next_call;
-      assert(std::cmp_less_equal(next_call - first, max_replicas));
       if (leases_[key_index])
         evaluate(*leases_[key_index], std::span<const Call>(first, next_call));
     }

@@ -98,7 +98,7 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
     const bool is_failure_final = options.on_unavailable != OnUnavailable::proceed;
     states_[index].acquire->prepare_prefetch();
     const auto [kind, acquire] = states_[index].acquire->prefetch_state();
-    if (kind == must_wait || (kind == has_failed && is_failure_final)) break;
+    if (kind == must_wait || (kind == lacks_servers && is_failure_final)) break;
     if (kind != unsent) continue;
 
     Server& server = acquire->server();

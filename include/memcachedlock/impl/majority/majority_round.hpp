@@ -28,7 +28,7 @@ class MajorityRound {
  public:
   // The two ways to avoid a server differ on purpose. A batch skips a server whose restart guard is
   // closed, whereas a round asks that server, so that it learns when the guard ends. `lagging` is
-  // the server that is much slower than the others, or is known to hang (choose_lagging_rank()).
+  // the server that has recently been much slower than the others (choose_lagging_rank()).
 
   /// Returns the replica for which a set prepares its next batched request, which is the first
   /// unprepared one whose restart guard is open. A lagging server comes last. Calls
@@ -85,6 +85,7 @@ class MajorityRound {
   /// Whether the attempt may wait for another holder.
   [[nodiscard]] bool may_wait() const { return may_wait_; }
 
+  /// A wait is overdue once its attempt has lasted 500 ms.
   enum class Wait { brief, overdue };
   enum class WhileWaiting {
     keep_waiting,
@@ -109,9 +110,15 @@ class MajorityRound {
     granted,
     held_by_other,  ///< The attempt could not wait, or could not wait any longer.
     guarded,        ///< The server's restart guard is closed.
-    unavailable     ///< The server is down, has timed out or is known to hang.
+    unavailable     ///< The server is down, has timed out or has an open circuit breaker.
   };
-  enum class Verdict { try_next, has_quorum, time_out, lacks_servers };
+  enum class Verdict {
+    try_next,
+    has_quorum,
+    time_out,      ///< The acquire gives up.
+    lacks_servers  ///< The acquire throws, unless it retries outages or a server may have
+                   ///< recovered.
+  };
   /// Ends the attempt. Every verdict but `try_next` ends the round. `valid` is as for next_rank(),
   /// and includes a replica that was just granted. REQUIRES: an attempt is in progress.
   [[nodiscard]] Verdict end_attempt(Outcome outcome, Ranks valid) {

@@ -98,7 +98,6 @@ void RenewalPolicy::lengthen(milliseconds length) noexcept {
   milliseconds previous_length = full_length_.load();
   while (previous_length < length && !full_length_.compare_exchange_weak(previous_length, length)) {
   }
-  assert(full_length_.load() >= std::max(previous_length, length));
 }
 
 /// A growing lease is renewed to twice its age, so that a long hold survives proportionally long
