@@ -47,9 +47,8 @@ auto on_acquire(Acquire acquire) {
   });
 }
 
-std::string work() {
-  sim::sleep(work_time);
-  return "ran";
+Work work_in(World& world) {
+  return [&world] { return world.work_for(work_time), "ran"; };
 }
 
 mcl::ZLockOptions zlock_options(const World& world) {
@@ -69,15 +68,17 @@ std::string call_wrapped(World& world, const Keys& keys, const Work& body) {
 }
 
 std::string call_nested(World& world) {
-  return call_wrapped(world, {outer_key}, [&] { return call_wrapped(world, world.keys(), work); });
+  return call_wrapped(world, {outer_key},
+                      [&] { return call_wrapped(world, world.keys(), work_in(world)); });
 }
 
-std::string call_wrapper(World& world) { return call_wrapped(world, world.keys(), work); }
+std::string call_wrapper(World& world) { return call_wrapped(world, world.keys(), work_in(world)); }
 
 std::string call_rlock_inside(World& world) {
   const auto key_fn = [&] { return world.keys(); };
   return call_wrapped(world, world.keys(), [&] {
-    return mcl::with_rlock(world.client, key_fn, work, {.max_wait = world.options.max_wait})();
+    return mcl::with_rlock(world.client, key_fn, work_in(world),
+                           {.max_wait = world.options.max_wait})();
   });
 }
 
@@ -89,7 +90,7 @@ std::string conflict_once(World& world) {
   fix_retry_pause();
   int attempts = 0;
   return call_wrapped(world, world.keys(), [&] {
-    (void)work();
+    world.work_for(work_time);
     if (++attempts == 1) throw Conflict();
     return fmt::format("ran_{}x", attempts);
   });
@@ -118,7 +119,7 @@ std::string run_outer_transaction(World& world) {
       transaction.keep(std::move(lock));
     };
     const auto key_fn = [&] { return world.keys(); };
-    (void)mcl::with_zlock<Conflict>(world.client, key_fn, work, options)();
+    (void)mcl::with_zlock<Conflict>(world.client, key_fn, work_in(world), options)();
   });
   return fmt::format("ran_{}x", attempts);
 }
@@ -161,6 +162,11 @@ std::string elect_leader(World& world) {
   return "waiting";
 }
 
+std::string work_long(World& world) {
+  world.work_for(12s);
+  return world.with_lock_object([](auto& lock) { return lock.owns_lock() ? "held" : "lost"; });
+}
+
 std::string release_all_on_loop(World& world) {
   // The releases of several lock objects then queue for one thread per server.
   if (world.locks().size() > 1) mcl::set_thread_limit(1);
@@ -195,9 +201,7 @@ const std::vector<Call>& calls() {
       {"leader", acquiring, elect_leader, is_plain_writer, 1, 1},
 
       {"reenter", holding, call_wrapper, is_reentrant},
-      {"work_12s", holding,
-       on_lock([](auto& lock) { return sim::sleep(12s), lock.owns_lock() ? "held" : "lost"; }),
-       is_renewed},
+      {"work_12s", holding, work_long, is_renewed},
       {"extend", holding, on_lock([=](auto& lock) { return extended(lock.extend()); })},
       {"async_extend", holding,
        on_lock([=](auto& lock) { return extended(event_loop::extend(lock).get()); })},

@@ -60,6 +60,23 @@ void hold_for(World& world, sim::Time time) {
   sim::sleep(time);
 }
 
+void hold_before_readers(World& world) {
+  hold_for(world, long_hold);
+  for (int reader = 0; reader < 3; ++reader) world.wait_elsewhere(mcl::Mode::shared);
+  sim::sleep(403ms);
+}
+
+void freeze_during_work(World& world) {
+  world.halfway_through_work = [&] { world.servers.front().pause(); };
+}
+
+/// The work then outlasts the leases that the holder had when the server failed.
+void kill_during_work(World& world) {
+  world.options.timeout = 3s;
+  world.halfway_through_work = [&] { world.servers.front().stop(); };
+  hold_for(world, long_hold);
+}
+
 void hold_with_max_hold(World& world) {
   world.options.timeout = 3s;
   world.options.max_hold = 6s;
@@ -187,6 +204,8 @@ const std::vector<Context>& contexts() {
        },
        Faults::basic, healthy, has_several_holders},
       {"dead_holder", acquiring, crash_holder, Faults::none, faulty},
+      {"frozen_in_work", acquiring, freeze_during_work, Faults::none, faulty,
+       [](const Kind& kind) { return kind.type != mcl::LockType::lock; }},
       {"opposite_order", acquiring, lock_in_opposite_order, Faults::none, faulty,
        [](const Kind& kind) { return kind.type == mcl::LockType::zlock; }},
 
@@ -194,7 +213,9 @@ const std::vector<Context>& contexts() {
       {"just_acquired", holding, [](World& world) { world.acquire_all(); }},
       {"grown_pool", holding, [](World& world) { hold_for(world, long_hold), grow_pool(world); }},
       {"waiter", holding,
-       [](World& world) { hold_for(world, long_hold), world.wait_elsewhere(), sim::sleep(403ms); },
+       [](World& world) {
+         hold_for(world, long_hold), world.wait_elsewhere(mcl::Mode::exclusive), sim::sleep(403ms);
+       },
        Faults::basic},
       {"local_waiter", holding,
        [](World& world) { hold_for(world, long_hold), world.wait_in_thread(), sim::sleep(403ms); }},
@@ -203,6 +224,10 @@ const std::vector<Context>& contexts() {
        healthy, has_several_holders},
       {"last_holder", holding, [](World& world) { hold_beside_other_holder(world, 1'503ms); },
        Faults::none, healthy, has_several_holders},
+      {"waiting_readers", holding, hold_before_readers, Faults::none, healthy,
+       [](const Kind& kind) { return !kind.has_several_holders(); }},
+      {"killed_in_work", holding, kill_during_work, Faults::none, faulty,
+       [](const Kind& kind) { return kind.options.renew; }},
       {"max_hold_6s", holding, hold_with_max_hold, Faults::none, faulty,
        [](const Kind& kind) { return kind.options.renew; }},
       {"at_least_20s", holding, hold_with_min_lock_time, Faults::basic, healthy,

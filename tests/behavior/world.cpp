@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <future>
+#include <utility>
 
 #include "simulator/faults.hpp"
 #include "simulator/network_faults.hpp"
@@ -120,16 +121,16 @@ void World::hold_in_thread(const Keys& held, const mcl::LockOptions& with, sim::
   acquired.get_future().wait();
 }
 
-void World::wait_elsewhere() {
-  processes_.emplace_back([this] { wait_for_last_key(new_client()); });
+void World::wait_elsewhere(mcl::Mode mode) {
+  processes_.emplace_back([this, mode] { wait_for_last_key(new_client(), mode); });
 }
 
 void World::wait_in_thread() {
-  threads_.emplace_back([this] { wait_for_last_key(client); });
+  threads_.emplace_back([this] { wait_for_last_key(client, mcl::Mode::exclusive); });
 }
 
-void World::wait_for_last_key(const mcl::MemcachedClient& by) try {
-  mcl::Lock lock(by, keys().back(), writer());
+void World::wait_for_last_key(const mcl::MemcachedClient& by, mcl::Mode mode) try {
+  mcl::Lock lock(by, keys().back(), {.mode = mode, .majority = kind.options.majority});
   if (lock.try_lock_for(8s)) handed_over_at = sim::now();
 } catch (const mcl::Error&) {  // The cell then shows no handoff.
 }
@@ -137,6 +138,12 @@ void World::wait_for_last_key(const mcl::MemcachedClient& by) try {
 void World::join_others() {
   processes_.clear();
   threads_.clear();
+}
+
+void World::work_for(sim::Time time) {
+  sim::sleep(time / 2);
+  if (const auto action = std::exchange(halfway_through_work, nullptr)) action();
+  sim::sleep(time / 2);
 }
 
 void World::end_faults() {

@@ -75,10 +75,13 @@ class World {
   /// Runs `main` in another process.
   void run_elsewhere(std::function<void()> main) { processes_.emplace_back(std::move(main)); }
   /// Makes another process or thread wait for the last key.
-  void wait_elsewhere();
+  void wait_elsewhere(mcl::Mode mode);
   void wait_in_thread();
   /// Waits until those processes and threads have finished.
   void join_others();
+
+  /// Takes this long, and calls `halfway_through_work` once in the middle.
+  void work_for(sim::Time time);
 
   void end_faults();
   /// Returns how many keys have an unexpired entry of the measured process on any server.
@@ -93,12 +96,13 @@ class World {
   const std::string server_list;
   const std::shared_ptr<Warnings> warnings = std::make_shared<Warnings>();
   mcl::MemcachedClient client;
-  /// When the waiter got its key.
+  std::function<void()> halfway_through_work;
+  /// When the last waiter got its key.
   std::optional<sim::Time> handed_over_at;
 
  private:
   std::string start_servers();
-  void wait_for_last_key(const mcl::MemcachedClient& by);
+  void wait_for_last_key(const mcl::MemcachedClient& by, mcl::Mode mode);
 
   std::vector<Keys> key_sets_;
   std::deque<AnyLock> locks_;

@@ -125,6 +125,21 @@ TEST_F(HangingServer, CostsQueuedAsynchronousReleasesOfSetsOneTimeout) {
   EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'200ms));
 }
 
+TEST_F(HangingServer, IsAskedByTheFirstSetThatIsDestroyedAfterATimeout) {
+  const std::vector keys{key_at(servers[0], "a"), key_at(servers[0], "b")};
+  sim::Process([&] {
+    {
+      mcl::LockSet set(new_client(), keys);
+      set.lock();
+      servers[0].pause(1'700ms);
+      EXPECT_THROW((void)set.extend(), mcl::Unavailable);
+    }
+    sim::this_process::kill();
+  }).join();
+  sim::sleep(1s);
+  EXPECT_TRUE(mcl::LockSet(client, keys).try_lock());
+}
+
 TEST_F(HangingServer, DelaysTheExitOnlyForASetWhoseReleaseWasSkipped) {
   sim::faults.preempt = 0;  // An exit also waits for a removal that is already in flight.
   const auto time_to_exit = [&](const std::vector<std::string>& keys, bool has_timed_out_before) {
@@ -136,7 +151,7 @@ TEST_F(HangingServer, DelaysTheExitOnlyForASetWhoseReleaseWasSkipped) {
       if (has_timed_out_before) earlier.lock();
       set.lock();
       servers[0].pause(1'700ms);
-      if (has_timed_out_before) (void)earlier.release();
+      earlier = mcl::LockSet(own, keys);
       set = mcl::LockSet(own, keys);
       destroyed_at = sim::now();
     }).join();

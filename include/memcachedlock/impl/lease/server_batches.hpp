@@ -43,7 +43,7 @@ class ServerBatches {
   /// slow server does not delay the others.
   void run() noexcept {
     const NoCancellation no_cancellation;
-    const FailFastScope* const caller_scope = FailFastScope::current();
+    const FailFastScope* const caller_scope = scope_for_batches();
     while (!unsent_calls_.empty()) {
       const auto has_next_batch_of_stage = [this, stage = stage_of(unsent_calls_.front())] {
         return !unsent_calls_.empty() && stage_of(unsent_calls_.front()) == stage;
@@ -71,7 +71,7 @@ class ServerBatches {
   /// if all have been sent.
   [[nodiscard]] Server* step(const Server& current_server) noexcept {
     if (!unsent_calls_.empty() && &server_of(unsent_calls_.front()) == &current_server)
-      send_batch(take_batch(), FailFastScope::current());
+      send_batch(take_batch(), scope_for_batches());
     return unsent_calls_.empty() ? nullptr : &server_of(unsent_calls_.front());
   }
 
@@ -110,6 +110,10 @@ class ServerBatches {
     });
   }
 
+  /// Returns the scope whose time the batches use, or null if each begins a scope of its own.
+  [[nodiscard]] virtual const FailFastScope* scope_for_batches() const noexcept {
+    return FailFastScope::current();
+  }
   /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;
 
