@@ -129,8 +129,12 @@ TEST_F(HangingServer, IsAskedByTheFirstSetThatIsDestroyedAfterATimeout) {
   const std::vector keys{key_at(servers[0], "a"), key_at(servers[0], "b")};
   sim::Process([&] {
     {
-      mcl::LockSet set(new_client(), keys);
+      const mcl::MemcachedClient own = new_client();
+      mcl::LockSet set(own, keys);
+      mcl::Lock inner(own, bad, {.mode = mcl::Mode::shared});  // Its destructor fails fast.
       set.lock();
+      inner.lock();
+      sim::sleep(10ms);
       servers[0].pause(1'700ms);
       EXPECT_THROW((void)set.extend(), mcl::Unavailable);
     }
