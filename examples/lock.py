@@ -1,6 +1,7 @@
 """A distributed lock for Python, held by the memcachedlock tool while a block runs."""
 import argparse
 import contextlib
+import os
 import signal
 import subprocess
 import threading
@@ -22,8 +23,9 @@ class _Parser(argparse.ArgumentParser):
 def _describe(key, options):
     """Returns the options that decide whether two locks exclude each other."""
     parser = _Parser(add_help=False, allow_abbrev=False)
-    for name in "--servers", "--prefix", "--scope":
-        parser.add_argument(name, default="")
+    parser.add_argument("--servers", default=os.environ.get("MEMCACHEDLOCK_SERVERS"))
+    parser.add_argument("--prefix")
+    parser.add_argument("--scope", default="")
     parser.add_argument("--also", action="append", default=[key])
     parser.add_argument("--slots", type=int, default=1)
     parser.add_argument("--shared", "-s", action="store_true")
@@ -49,11 +51,11 @@ def lock(key, *options):
     """
     wanted = _describe(key, options)
     held = vars(_thread).setdefault("held", [])
-    if not wanted.has_limit and any(
-            other.names & wanted.names and (other.is_exclusive or wanted.is_exclusive)
-            for other in held):
-        raise RuntimeError(f"deadlock: this thread already holds the lock {key}, which is not "
-                           "reentrant; lock it only once")
+    for other in [] if wanted.has_limit else list(held):
+        if (other.is_exclusive or wanted.is_exclusive) and other.names & wanted.names:
+            *_, name = (other.names & wanted.names).pop()
+            raise RuntimeError(f"deadlock: this thread already holds the lock {name}; lock it only "
+                               "once, or pass --wait if another thread will release it")
     command = ["memcachedlock", "run", f"--key={key}", *options, "--", "sh", "-c", _HOLD]
     while True:
         # Leaving this block closes the pipes, which ends cat and releases the lock.

@@ -119,6 +119,9 @@ class PythonLock(unittest.TestCase):
             self.assertEqual(self.nest(outer, inner), "held\n")
         for inner in ["--no-wait"], ["-xn"], ["-w", "10ms"], ["--wait=10ms"]:
             self.assertIn("was not acquired: status 1", self.nest([], inner))
+        elsewhere = (f"outer = lock({self.id()!r}); outer.__enter__(); import os; "
+                     "os.environ['MEMCACHEDLOCK_SERVERS'] = '127.0.0.1:port'")
+        self.assertIn("status 64", self.start(elsewhere).communicate(timeout=60)[0])
         self.assertIn("status 64", self.nest([], ["--slots", "many"]))
 
     def test_a_thread_waits_for_other_threads_and_can_lock_again(self):
