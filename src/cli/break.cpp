@@ -42,12 +42,24 @@ const char* name_of(BreakOutcome outcome) {
 BreakOutcome break_entries_of(const Holder& holder, const MemcachedClient& client,
                               LockStatus lock) {
   // The holder may have finished its job while the user was reading the prompt.
-  const auto current = inspect(client, lock.key);
+  const auto current = inspect_again(client, lock);
   if (current && current->reserved) return BreakOutcome::reserved;
 
   std::erase_if(lock.holders, [&](const Participant& other) { return !holder.is(other); });
   return memcachedlock::break_lock(client, lock) == Broken::freed ? BreakOutcome::freed
                                                                   : BreakOutcome::changed;
+}
+
+BreakOutcome break_listed_lock(const Holder& holder, const MemcachedClient& client,
+                               const LockStatus& lock) {
+  const BreakOutcome outcome = break_entries_of(holder, client, lock);
+  if (outcome != BreakOutcome::changed) return outcome;
+
+  // If the servers are the nodes behind a proxy, the proxy has chosen the lock's server, not the
+  // client. A best-effort client does not insist on a server list.
+  ClientOptions options = client.options();
+  options.best_effort = true;
+  return break_entries_of(holder, MemcachedClient(lock.server, options), lock);
 }
 
 std::string describe(BreakOutcome outcome, const LockStatus& lock, const Holder& holder) {
@@ -99,7 +111,7 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
   const MemcachedClient client = common.connect();
   Listing listing = list_locks_of(holder, client, common.scope, default_listing_time_limit);
   const std::vector<LockStatus>& locks = listing.locks;
-  if (locks.empty()) warn_of_no_locks(holder, listing);
+  if (locks.empty()) warn_of_no_locks(holder, common.scope, listing);
 
   const auto breakable_count = std::ranges::count(locks, false, &LockStatus::reserved);
   const bool is_confirmed =
@@ -115,7 +127,7 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
     if (locks[index].reserved) {
       outcomes[index] = BreakOutcome::reserved;
     } else if (is_confirmed) {
-      outcomes[index] = break_entries_of(holder, client, locks[index]);
+      outcomes[index] = break_listed_lock(holder, client, locks[index]);
     }
   });
 
@@ -127,10 +139,10 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
   }
   if (common.json) print(format_json({{"complete", is_complete}, {"locks", json_locks}}) + '\n');
   if (!is_complete) {
-    warn(
-        fmt::format("{} may still hold locks that these errors have hidden; repeat the command "
-                    "when the servers can be listed, or break each key by its name",
-                    printable(holder.to_string())));
+    warn(fmt::format(
+        "{} may still hold locks, or parts of majority locks, where these errors occurred; repeat "
+        "the command when all servers can be listed, or break each key by its name",
+        printable(holder.to_string())));
     return listing.exit_status;
   }
   const bool has_freed_any = std::ranges::count(outcomes, BreakOutcome::freed) > 0;

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <chrono>
 #include <iterator>
 #include <tuple>
 
@@ -31,10 +32,14 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
                                [&](const Participant& one) { return holder.is(one); });
   };
 
+  const auto deadline = std::chrono::steady_clock::now() + time_limit;
+  // The holder of a majority lock lacks its first replica only if another server can replace it.
+  const bool may_lack_first_replica = client.servers().size() > 1;
+
   // If waiters take and release the first replica of a majority lock during a listing, that lock
   // can be listed twice or not at all. A second listing makes a miss unlikely.
   Listing listing = list_all_servers(client, scope, time_limit / 2);
-  if (listing.exit_status == status::success) {
+  if (may_lack_first_replica && listing.exit_status == status::success) {
     Listing again = list_all_servers(client, scope, time_limit / 2);
     std::ranges::move(again.locks, std::back_inserter(listing.locks));
     listing.exit_status = again.exit_status;
@@ -48,22 +53,26 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
 
   // A majority lock is listed with whoever has its first replica. That can be a waiter, whereas
   // inspect() finds the process that has a quorum.
-  for_each_lock(listing, [&](std::size_t index) {
+  const auto find_quorum_holder = [&](std::size_t index) {
     LockStatus& listed = listing.locks[index];
     if (is_held(listed)) return;
-    auto inspected = inspect(client, listed.key);
-    if (inspected && inspected->item == listed.item) listed = *std::move(inspected);
-  });
+    if (std::chrono::steady_clock::now() > deadline)
+      throw Unavailable(
+          "the time limit ended before all locks were inspected; raise --within of list, or select "
+          "a --scope");
+    if (auto inspected = inspect_again(client, listed)) listed = *std::move(inspected);
+  };
+  if (may_lack_first_replica) for_each_lock(listing, find_quorum_holder);
   std::erase_if(listing.locks, [&](const LockStatus& lock) { return !is_held(lock); });
   return listing;
 }
 
-void warn_of_no_locks(const Holder& holder, const Listing& listing) {
-  const bool is_complete = listing.exit_status == status::success;
-  warn(fmt::format(
-      fmt::runtime(is_complete ? "{} holds no locks; list shows the current holders"
-                               : "no locks of {} were found, but the search is incomplete"),
-      printable(holder.to_string())));
+void warn_of_no_locks(const Holder& holder, const std::string& scope, const Listing& listing) {
+  const std::string name = printable(holder.to_string());
+  if (listing.exit_status != status::success)
+    return warn("no locks of " + name + " were found, but the search is incomplete");
+  warn(name + (scope.empty() ? " holds no locks; list shows the current holders"
+                             : " holds no locks in this scope; omit --scope to search all scopes"));
 }
 
 }  // namespace memcachedlock::cli

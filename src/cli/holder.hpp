@@ -27,6 +27,6 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
                       milliseconds time_limit);
 
 /// Says that the holder has no locks, or none on the servers that were listed.
-void warn_of_no_locks(const Holder& holder, const Listing& listing);
+void warn_of_no_locks(const Holder& holder, const std::string& scope, const Listing& listing);
 
 }  // namespace memcachedlock::cli

@@ -34,7 +34,7 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   const bool is_interactive = isatty(STDOUT_FILENO) != 0;
   if (lock && is_interactive) {
     const Participant& first = lock->holders.front();
-    warn("to see all locks of this holder, use list --holder " +
+    warn("to see all locks of this holder, keep --servers, omit --scope and run list --holder " +
          Holder{first.host, first.pid}.to_string());
   }
   if (lock) return status::success;
@@ -56,7 +56,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
       options.holder ? list_locks_of(*options.holder, client, common.scope, options.time_limit)
                      : list_all_servers(client, common.scope, options.time_limit);
   const auto& [locks, exit_status] = listing;
-  if (options.holder && locks.empty()) warn_of_no_locks(*options.holder, listing);
+  if (options.holder && locks.empty()) warn_of_no_locks(*options.holder, common.scope, listing);
 
   const Scope scope(client, common.scope);
   std::string key_lines;

@@ -5,6 +5,7 @@
 #include <deque>
 #include <future>
 #include <iterator>
+#include <utility>
 
 #include "cli/each_server.hpp"
 #include "cli/report_errors.hpp"
@@ -45,11 +46,33 @@ Listing list_all_servers(const MemcachedClient& client, const std::string& scope
   return listing;
 }
 
+std::optional<LockStatus> inspect_again(const MemcachedClient& client, const LockStatus& listed) {
+  // Given SCOPE^KEY, inspect() would first look for a key of that name, possibly on another server.
+  const std::size_t separator = listed.key.find('^');
+  const std::string scope = listed.key.substr(0, separator);
+  const std::string key = listed.key.substr(separator + 1);
+  const bool has_scope = separator != std::string::npos && !key.empty() &&
+                         Key(client.options().prefix, scope, key).item() == listed.item;
+
+  auto lock = has_scope ? inspect(client, key, scope) : inspect(client, listed.key);
+  if (!lock || lock->item != listed.item) return std::nullopt;
+  lock->key = listed.key;
+  return lock;
+}
+
 void for_each_lock(Listing& listing, const std::function<void(std::size_t)>& request) {
   constexpr std::size_t max_concurrent_requests = 32;
   std::deque<std::future<void>> in_flight;
+  bool has_failed = false;
   const auto finish_oldest = [&] {
-    report_errors_in(listing, [&] { in_flight.front().get(); });
+    report_errors_in(listing, [&] {
+      try {
+        in_flight.front().get();
+      } catch (const Error&) {
+        // One server that is down fails many requests in the same way.
+        if (!std::exchange(has_failed, true)) throw;
+      }
+    });
     in_flight.pop_front();
   };
   for (std::size_t index = 0; index < listing.locks.size(); ++index) {

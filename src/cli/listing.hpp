@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <functional>
+#include <optional>
 #include <vector>
 
 #include "cli/exit_status.hpp"
@@ -24,7 +25,10 @@ struct Listing {
 Listing list_all_servers(const MemcachedClient& client, const std::string& scope,
                          milliseconds time_limit);
 
-/// Calls `request` with the index of each lock, reports its errors, and raises the exit status
+/// Like inspect(), for a lock from a listing. Returns nullopt if the lock is free.
+std::optional<LockStatus> inspect_again(const MemcachedClient& client, const LockStatus& listed);
+
+/// Calls `request` with the index of each lock, reports the first error, and raises the exit status
 /// accordingly. The calls run concurrently, so that the timeouts at a hung server do not add up.
 void for_each_lock(Listing& listing, const std::function<void(std::size_t)>& request);
 

@@ -470,6 +470,9 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     const std::vector<std::string> extras = app.remaining(/*recurse=*/true);
     if (app.got_subcommand("run") && !std::ranges::all_of(extras, is_option))
       throw CLI::ExtrasError(extras);
+    if (app.get_subcommand("run")->count("--shell") > 0)
+      throw UsageError(
+          "unexpected -h, --help or --version after --shell; put the whole command in quotes");
     throw;
   }
   common.color = color_mode == "always" || (color_mode == "auto" && isatty(STDOUT_FILENO) != 0 &&

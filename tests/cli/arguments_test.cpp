@@ -120,6 +120,7 @@ TEST_F(Arguments, AJobsHelpOptionDoesNotSkipTheJobSilently) {
     EXPECT_EQ(ended.status, 64) << options.front();
     EXPECT_NE(ended.errors.find("put the command after --"), std::string::npos) << ended.errors;
   }
+  EXPECT_EQ(run({"run", "nightly", "-c", "df", "-h"}).status, 64);
   for (const Words& words : std::vector<Words>{{"run", "-h"},
                                                {"run", "nightly", "--unknown", "--help"},
                                                {"run", "nightly", "--version"},

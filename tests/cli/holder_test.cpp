@@ -2,6 +2,7 @@
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <csignal>
@@ -95,6 +96,8 @@ TEST_F(HolderOption, ExplainsABadArgumentAndAHolderWithoutLocks) {
   const std::string other_host = "other:" + std::to_string(getpid());
   const Ended listed = run({"list", "--holder", other_host});
   const Ended broken = run({"break", "--holder", other_host});
+  EXPECT_TRUE(
+      contains(run({"list", "--holder", this_process(), "--scope", "s"}).errors, "omit --scope"));
   EXPECT_EQ(listed.status, 0);
   EXPECT_EQ(broken.status, 1);
   for (const Ended& ended : {listed, broken}) {
@@ -119,6 +122,37 @@ TEST_F(HolderOption, FreesWhatItCanIfAServerIsDown) {
   EXPECT_TRUE(contains(ended.errors, second.address())) << ended.errors;
   EXPECT_TRUE(contains(ended.errors, "may still hold locks")) << ended.errors;
   EXPECT_TRUE(contains(run_at(both, {"list", "--holder", this_process()}).errors, "is incomplete"));
+}
+
+TEST_F(HolderOption, FreesScopedMajorityLocksWhileAServerIsDown) {
+  const LocalServer second;
+  LocalServer third;
+  const std::string all = server.address() + "," + second.address() + "," + third.address();
+  for (const LocalServer* const one : {&std::as_const(server), &second, &std::as_const(third)})
+    skip_restart_guard(*one, all);
+  std::vector<std::string> keys;
+  for (int index = 0; index < 20; ++index) keys.push_back("orders/" + std::to_string(index));
+  mcl::LockSet set(patient_client(all), keys, {.timeout = 1h, .scope = "shop", .majority = true});
+  set.lock();
+  third.stop();
+
+  const Ended ended = run_at(all, {"break", "--holder", this_process(), "--yes", "--json"});
+  EXPECT_EQ(ended.status, 69);
+  const Outcomes outcomes = outcomes_in(ended);
+  EXPECT_EQ(std::ranges::count(outcomes, "freed", &Outcomes::value_type::second), 20)
+      << ended.errors;
+}
+
+TEST_F(HolderOption, FreesLocksOnTheNodeThatAProxyHasChosen) {
+  const LocalServer second;
+  const std::string nodes = server.address() + "," + second.address();
+  const std::string key = key_at(patient_client(nodes), second.address());
+  mcl::Lock lock(patient_client(server.address(), {.best_effort = true}), key, {.timeout = 1h});
+  lock.lock();
+
+  const Ended ended = run_at(nodes, {"break", "--holder", this_process(), "--yes", "--json"});
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "freed"}})) << ended.errors;
+  EXPECT_FALSE(lock.extend());
 }
 
 TEST_F(HolderOption, FindsAMajorityHolderThatLacksTheFirstReplica) {
