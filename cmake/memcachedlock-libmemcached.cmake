@@ -1,3 +1,24 @@
+# Our targets link libmemcached as PkgConfig::LIBMEMCACHED. This function makes that name refer to
+# libmemcached::libmemcached if the project or its package manager provides such a target.
+function(memcachedlock_use_provided_libmemcached)
+  if(TARGET PkgConfig::LIBMEMCACHED)
+    return()
+  endif()
+
+  # Conan generates its config files directly in a directory of CMAKE_PREFIX_PATH. A normal search
+  # would also find an installed copy that the project has not asked for, and override pkg-config.
+  foreach(directory IN LISTS CMAKE_PREFIX_PATH)
+    if(NOT TARGET libmemcached::libmemcached AND EXISTS "${directory}/libmemcached-config.cmake")
+      find_package(libmemcached CONFIG QUIET PATHS "${directory}" NO_DEFAULT_PATH)
+    endif()
+  endforeach()
+
+  if(TARGET libmemcached::libmemcached)
+    add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
+    target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE libmemcached::libmemcached)
+  endif()
+endfunction()
+
 # Defines PkgConfig::LIBMEMCACHED if libmemcached is found, unless the project has that target.
 # The arguments are those of pkg_check_modules(), such as QUIET.
 macro(memcachedlock_find_libmemcached)

@@ -49,6 +49,9 @@ for case in plain no_libmemcached own_packages; do
   done
 done
 
+echo "== the choice of libmemcached"
+CXX=$compiler "$source/tests/packaging/choice_test.sh" "$source" "$work/prefix"
+
 echo "== pkg-config, with absolute folders"
 configure -S "$source" -B absolute -DMEMCACHEDLOCK_BUILD_{TESTS,EXAMPLES,CLI}=OFF \
   -DCMAKE_INSTALL_LIBDIR=/opt/locks/lib64 -DCMAKE_INSTALL_INCLUDEDIR=/opt/locks-dev/include
