@@ -19,6 +19,9 @@ END
 config_file generated libmemcached::libmemcached
 config_file renamed libmemcached::other
 config_file installed/lib/cmake/libmemcached libmemcached::libmemcached
+# With Conan, a config file also replaces FindOpenSSL, which would load FindPkgConfig as a side effect.
+printf 'add_library(OpenSSL::%s INTERFACE IMPORTED)\n' SSL Crypto >"$work/generated/OpenSSLConfig.cmake"
+like_conan=(-DCMAKE_PREFIX_PATH="$work/installed;$work/generated" -DCMAKE_FIND_PACKAGE_PREFER_CONFIG=ON)
 
 # expect LIBRARY OPTION...: with these CMake options, both of our targets link LIBRARY and no other libmemcached.
 expect() {
@@ -40,14 +43,13 @@ expect /imported/libmemcached.a -DOWN=imported
 expect built/libmemcached.a -DOWN=built
 expect /imported/libmemcached.a -DOWN=imported -DPKG_CONFIG_EXECUTABLE=/nonexistent
 expect /pkg_config/libmemcached.a -DOWN='imported;pkg_config'
-expect /generated/libmemcached.a -DCMAKE_PREFIX_PATH="$work/installed;$work/generated"
+expect /generated/libmemcached.a "${like_conan[@]}"
 expect /imported/libmemcached.a -DCMAKE_PREFIX_PATH="$work/generated" -DOWN=imported
 expect "$system" -DCMAKE_PREFIX_PATH="$work/renamed"
 expect "$system" -DCMAKE_PREFIX_PATH="$work/installed" -DCMAKE_INSTALL_PREFIX="$work/installed"
 
 # Our own tests must configure with a provided target too.
-cmake -G Ninja -S "$source" -B "$work/top" -DCMAKE_PREFIX_PATH="$work/generated" \
-  -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
+cmake -G Ninja -S "$source" -B "$work/top" "${like_conan[@]}" -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
 
 rm -rf "$work/build"
 if cmake -G Ninja -S "$source/tests/packaging/choice" -B "$work/build" -DSOURCE="$source" \
