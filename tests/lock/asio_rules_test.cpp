@@ -177,15 +177,17 @@ TEST_F(AsioRules, AHandlerOfAnotherContextOutlivesTheLoopThatHasCompletedIt) {
 TEST_F(AsioRules, AStepOfAComposedOperationRunsInTheLoop) {
   const auto thread_of_step = [&](auto token) {
     std::thread::id thread;
-    const auto steps = [&](auto& self, const auto&... error) -> void {
-      if constexpr (sizeof...(error) == 0) {
-        mcl::async_lock(loop, lock, std::move(self));
-      } else {
-        thread = std::this_thread::get_id();
-        self.complete();
-      }
-    };
-    asio::async_compose<decltype(token), void()>(steps, token);
+    // The steps are a temporary, because async_compose() of Boost 1.91 rejects an lvalue.
+    asio::async_compose<decltype(token), void()>(
+        [&](auto& self, const auto&... error) -> void {
+          if constexpr (sizeof...(error) == 0) {
+            mcl::async_lock(loop, lock, std::move(self));
+          } else {
+            thread = std::this_thread::get_id();
+            self.complete();
+          }
+        },
+        token);
     loop.restart();
     loop.run();
     lock.unlock();
