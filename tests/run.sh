@@ -14,7 +14,7 @@ source tests/support/need.sh
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
 sleeping_stages="debian13 workloads behavior interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
-computing_stages="newest models lint"
+computing_stages="newest packages models lint"
 ci_stages="quick more workloads behavior interposed compatibility manual cost sanitizers"
 
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
@@ -107,6 +107,7 @@ stage_debian13() { tests/packaging/debian_13_test.sh; }
 stage_lint() { tests/lint/run.sh; }
 stage_models() { tests/model/run.sh --short; }
 stage_newest() { tests/packaging/newest_test.sh; }
+stage_packages() { tests/packaging/package_managers_test.sh; }
 stage_arm64() { tests/packaging/cross_test.sh arm64; }
 stage_i386() { tests/packaging/cross_test.sh i386; }
 stage_coverage() {
@@ -123,6 +124,7 @@ packages_of() {
     more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish nutcracker ;;
     models) echo spin ;;
     newest) echo memcached ;;
+    packages) echo memcached curl git zip unzip ;;
     debian13) echo mmdebstrap git ;;
     arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
     oldest) echo $test_packages g++-11 ;;
@@ -159,8 +161,8 @@ for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
 done
 
-if [[ " $* " =~ \ (oldest|newest)\  ]] && ! command -v micromamba >/dev/null; then
-  echo "the stages oldest and newest need micromamba" >&2
+if [[ " $* " =~ \ (oldest|newest|packages)\  ]] && ! command -v micromamba >/dev/null; then
+  echo "the stages oldest, newest and packages need micromamba" >&2
   exit 1
 fi
 

@@ -1,0 +1,21 @@
+# Stands in for vcpkg's libmemcached-awesome, fmt or openssl. The last two are empty, so CMake finds the system's.
+set(VCPKG_POLICY_EMPTY_PACKAGE enabled)
+if(NOT PORT STREQUAL "libmemcached-awesome")
+  return()
+endif()
+
+set(prefix "$ENV{LIBMEMCACHED_PREFIX}")
+if(VCPKG_LIBRARY_LINKAGE STREQUAL "static")
+  file(GLOB libraries "${prefix}/lib/*.a")
+else()
+  file(GLOB libraries "${prefix}/lib/*.so*")
+endif()
+file(READ "${prefix}/lib/pkgconfig/libmemcached.pc" description)
+string(REPLACE "${prefix}" "${CURRENT_PACKAGES_DIR}" description "${description}")
+
+file(COPY "${prefix}/include" DESTINATION "${CURRENT_PACKAGES_DIR}")
+foreach(directory IN ITEMS lib debug/lib)
+  file(COPY ${libraries} DESTINATION "${CURRENT_PACKAGES_DIR}/${directory}")
+  file(WRITE "${CURRENT_PACKAGES_DIR}/${directory}/pkgconfig/libmemcached.pc" "${description}")
+endforeach()
+vcpkg_fixup_pkgconfig()
