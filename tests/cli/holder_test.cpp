@@ -10,10 +10,12 @@
 #include <string>
 #include <thread>
 #include <utility>
+#include <vector>
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/contains.hpp"
+#include "support/fault_proxy.hpp"
 #include "support/key_at.hpp"
 #include "support/patient_client.hpp"
 #include "support/skip_restart_guard.hpp"
@@ -122,6 +124,29 @@ TEST_F(HolderOption, FreesWhatItCanIfAServerIsDown) {
   EXPECT_TRUE(contains(ended.errors, second.address())) << ended.errors;
   EXPECT_TRUE(contains(ended.errors, "may still hold locks")) << ended.errors;
   EXPECT_TRUE(contains(run_at(both, {"list", "--holder", this_process()}).errors, "is incomplete"));
+}
+
+TEST_F(HolderOption, StopsInspectingLocksAtTheTimeLimit) {
+  const LocalServer second;
+  FaultProxy proxy(server.port());
+  const std::string both = proxy.address() + "," + second.address();
+  std::vector<std::string> keys;
+  keys.reserve(1000);
+  for (int index = 0; index < 1000; ++index) keys.push_back("orders/" + std::to_string(index));
+  mcl::LockSet set(patient_client(both), keys, {.timeout = 1h});
+  set.lock();
+  // A listing reads many keys at once, so only the inspection of each lock becomes slow.
+  proxy.follow([](const std::string& request) {
+    const std::size_t first_key = request.find("orders/");
+    if (first_key != std::string::npos && first_key == request.rfind("orders/"))
+      std::this_thread::sleep_for(400ms);
+    return std::string();
+  });
+
+  const Ended ended = run_at(both, {"list", "--holder", "other:1", "--within", "6s"});
+  EXPECT_EQ(ended.status, 69);
+  EXPECT_TRUE(contains(ended.errors, "before all locks were inspected")) << ended.errors;
+  proxy.follow(nullptr);
 }
 
 TEST_F(HolderOption, FreesScopedMajorityLocksWhileAServerIsDown) {
