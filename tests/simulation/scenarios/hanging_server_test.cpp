@@ -1,6 +1,7 @@
 // Only the first calls of a ZLock wait for a server that hangs, and its locks are soon back.
 #include "event_loop.hpp"
 #include "scenario.hpp"
+#include "simulator/scheduler.hpp"
 #include "support/lock_once.hpp"
 #include "support/lock_types.hpp"
 #include "three_servers.hpp"
@@ -142,6 +143,24 @@ TEST_F(HangingServer, IsAskedByTheFirstSetThatIsDestroyedAfterATimeout) {
   }).join();
   sim::sleep(1s);
   EXPECT_TRUE(mcl::LockSet(client, keys).try_lock());
+}
+
+TEST_F(HangingServer, IsAskedByEverySetThatIsDestroyedAfterTheExitHandler) {
+  const std::vector first{key_at(servers[0], "a"), key_at(servers[0], "b")};
+  const std::vector last{key_at(servers[0], "c"), key_at(servers[0], "d")};
+  std::vector<mcl::LockSet> global_sets;
+  sim::Process([&] {
+    const auto destroy = [](void* sets) { static_cast<decltype(global_sets)*>(sets)->clear(); };
+    sim::running->process.at_exit.add(destroy, &global_sets);
+    const mcl::MemcachedClient own = new_client();
+    global_sets.reserve(2);
+    global_sets.emplace_back(own, first).lock();
+    global_sets.emplace_back(own, last).lock();
+    sim::sleep(400ms);
+    servers[0].pause(1'500ms);
+  }).join();
+  sim::sleep(1s);
+  EXPECT_TRUE(mcl::LockSet(client, last).try_lock());
 }
 
 TEST_F(HangingServer, DelaysTheExitOnlyForASetWhoseReleaseWasSkipped) {

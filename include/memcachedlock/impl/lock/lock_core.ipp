@@ -22,6 +22,7 @@
 #include "../acquire/provisional_leases.hpp"
 #include "../acquire/thread_driver.hpp"
 #include "../lease/extension.hpp"
+#include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
 #include "check_options.hpp"
@@ -207,6 +208,7 @@ DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode
 /// only the first one therefore waits for the network timeout. A set that gives up without a
 /// request leaves many keys locked if the process exits next, so it does so only after another
 /// destructor of this thread has waited in vain, and not after the timeout of any other call.
+/// After the exit handler has run, no background thread could send such a release.
 void LockCore::release_all() noexcept {
   thread_local constinit Clock::time_point last_failure_at{};
   holds_.clear_thread_ownership();
@@ -219,7 +221,7 @@ void LockCore::release_all() noexcept {
         detached_hold->leases,
         {.await = detached_hold->was_acquired_async ? Await::never : Await::if_contended,
          .warn_of_loss = true,
-         .may_skip_batches = last_failure_at > scope.time()});
+         .may_skip_batches = last_failure_at > scope.time() && !Scheduler::are_stopped_for_exit()});
     if (outcome != Release::released &&
         routed_lock().server().sender().is_slow_failure(Clock::now() - began))
       last_failure_at = Clock::now();
