@@ -114,6 +114,16 @@ struct LockStatus {
     const MemcachedClient& client, const ServerAddress& server,
     std::chrono::milliseconds limit = std::chrono::minutes(1));
 
+/// Returns the holders that have reserved a lock, whereas LockStatus::reserved describes only the
+/// first holder of a semaphore or a shared lock.
+///
+/// Reads the lock again from LockStatus::server. Thread-safe.
+/// @throws InvalidKey if the lock has a different ClientOptions::prefix.
+/// @throws InvalidServers if the lock's server is not in the client's server list.
+/// @throws Unavailable if the server does not respond.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<Participant> reserving_holders(
+    const MemcachedClient& client, const LockStatus& status);
+
 /// The result of break_lock().
 enum class Broken {
   freed,   ///< The holders were removed, so the lock is free or belongs to the first waiter.

@@ -41,25 +41,33 @@ const char* name_of(BreakOutcome outcome) {
 /// Removes only the holder's own entries, and only those that the user has seen.
 BreakOutcome break_entries_of(const Holder& holder, const MemcachedClient& client,
                               LockStatus lock) {
-  // The holder may have finished its job while the user was reading the prompt.
-  const auto current = inspect_again(client, lock);
-  if (current && current->reserved) return BreakOutcome::reserved;
-
   std::erase_if(lock.holders, [&](const Participant& other) { return !holder.is(other); });
+  // The holder may have finished its job while the user was reading the prompt.
+  for (const Participant& reserving : reserving_holders(client, lock))
+    std::erase(lock.holders, reserving);
+  if (lock.holders.empty()) return BreakOutcome::reserved;
+
   return memcachedlock::break_lock(client, lock) == Broken::freed ? BreakOutcome::freed
                                                                   : BreakOutcome::changed;
 }
 
 BreakOutcome break_listed_lock(const Holder& holder, const MemcachedClient& client,
                                const LockStatus& lock) {
-  const BreakOutcome outcome = break_entries_of(holder, client, lock);
-  if (outcome != BreakOutcome::changed) return outcome;
-
   // If the servers are the nodes behind a proxy, the proxy has chosen the lock's server, not the
   // client. A best-effort client does not insist on a server list.
-  ClientOptions options = client.options();
-  options.best_effort = true;
-  return break_entries_of(holder, MemcachedClient(lock.server, options), lock);
+  const auto break_at_listed_server = [&] {
+    ClientOptions options = client.options();
+    options.best_effort = true;
+    return break_entries_of(holder, MemcachedClient(lock.server, options), lock);
+  };
+  try {
+    const BreakOutcome outcome = break_entries_of(holder, client, lock);
+    if (outcome != BreakOutcome::changed) return outcome;
+  } catch (const Unavailable&) {
+    if (break_at_listed_server() == BreakOutcome::freed) return BreakOutcome::freed;
+    throw;
+  }
+  return break_at_listed_server();
 }
 
 std::string describe(BreakOutcome outcome, const LockStatus& lock, const Holder& holder) {

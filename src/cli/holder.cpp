@@ -64,6 +64,16 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
   };
   if (may_lack_first_replica) for_each_lock(listing, find_quorum_holder);
   std::erase_if(listing.locks, [&](const LockStatus& lock) { return !is_held(lock); });
+
+  // The state of a lock with several holders is that of its first one.
+  for_each_lock(listing, [&](std::size_t index) {
+    LockStatus& lock = listing.locks[index];
+    if (lock.holders.size() == 1) return;
+    const std::vector<Participant> reserving = reserving_holders(client, lock);
+    lock.reserved = std::ranges::all_of(lock.holders, [&](const Participant& one) {
+      return !holder.is(one) || std::ranges::count(reserving, one) > 0;
+    });
+  });
   return listing;
 }
 

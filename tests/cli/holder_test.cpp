@@ -81,6 +81,39 @@ TEST_F(HolderOption, FreesTheLocksOfOneProcessInAllScopes) {
   std::ofstream(file("go")).put('\n');
 }
 
+TEST_F(HolderOption, RecognizesReservationsInEverySlotOfASemaphore) {
+  const auto client = patient_client(server.address());
+  const Program first_holder(line({"run", "reserved", "--slots", "2", "-c", wait_for(file("go"))}));
+  holder_of("reserved");
+  mcl::Lock reserved(client, "reserved", {.timeout = 1h, .slots = 2, .at_least = 1h});
+  reserved.lock();
+  ASSERT_EQ(reserved.release(), mcl::Release::released);
+  ASSERT_EQ(run({"run", "held", "--slots", "2", "--at-least", "1h", "--", "true"}).status, 0);
+  mcl::Lock held(client, "held", {.timeout = 1h, .slots = 2});
+  held.lock();
+
+  const Json listed = Json::parse(run({"list", "--holder", this_process(), "--json"}).output);
+  ASSERT_EQ(listed.size(), 2U);
+  EXPECT_EQ(listed[0]["state"], "held") << listed;
+  EXPECT_EQ(listed[1]["state"], "reserved") << listed;
+  const Ended ended = run({"break", "--holder", this_process(), "--yes", "--json"});
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{"held", "freed"}, {"reserved", "reserved"}}));
+  EXPECT_EQ(inspect("reserved")["holders"].size(), 2U);
+  EXPECT_EQ(inspect("held")["holders"].size(), 1U);
+}
+
+TEST_F(HolderOption, KeepsAReservationOfAProcessThatAlsoHoldsASlot) {
+  const auto client = patient_client(server.address());
+  mcl::Lock held(client, "jobs", {.timeout = 1h, .slots = 2});
+  mcl::Lock reserved(client, "jobs", {.timeout = 1h, .slots = 2, .at_least = 1h});
+  held.lock(), reserved.lock();
+  ASSERT_EQ(reserved.release(), mcl::Release::released);
+
+  EXPECT_EQ(run({"break", "--holder", this_process(), "--yes"}).status, 0);
+  EXPECT_FALSE(held.extend());
+  EXPECT_EQ(inspect("jobs")["state"], "reserved");
+}
+
 TEST_F(HolderOption, ExplainsABadArgumentAndAHolderWithoutLocks) {
   for (const char* const text :
        {"", "host", "12", ":12", "host:", "host:0", "host:-1", "host:12x", "host:99999999999"}) {
@@ -174,6 +207,19 @@ TEST_F(HolderOption, FreesLocksOnTheNodeThatAProxyHasChosen) {
   const std::string key = key_at(patient_client(nodes), second.address());
   mcl::Lock lock(patient_client(server.address(), {.best_effort = true}), key, {.timeout = 1h});
   lock.lock();
+
+  const Ended ended = run_at(nodes, {"break", "--holder", this_process(), "--yes", "--json"});
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "freed"}})) << ended.errors;
+  EXPECT_FALSE(lock.extend());
+}
+
+TEST_F(HolderOption, FreesLocksBehindAProxyWhileAnotherNodeIsDown) {
+  LocalServer second;
+  const std::string nodes = server.address() + "," + second.address();
+  const std::string key = key_at(patient_client(nodes), second.address());
+  mcl::Lock lock(patient_client(server.address(), {.best_effort = true}), key, {.timeout = 1h});
+  lock.lock();
+  second.stop();
 
   const Ended ended = run_at(nodes, {"break", "--holder", this_process(), "--yes", "--json"});
   EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "freed"}})) << ended.errors;

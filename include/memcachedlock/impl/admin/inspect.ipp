@@ -338,6 +338,17 @@ void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector
   // A failed server lists nothing.
 }
 
+Key key_of(const MemcachedClient& client, const LockStatus& status) {
+  auto key = Key::from_item(client.options().prefix, status.item);
+  if (!key) {
+    throw InvalidKey(
+        fmt::format("\"{}\" is not one of this client's locks: it has a different prefix",
+                    status.item),
+        status.key, status.server);
+  }
+  return *std::move(key);
+}
+
 }  // namespace
 
 std::string own_token_prefix() { return std::string(detail::process_random_id()); }
@@ -395,17 +406,23 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   return locks;
 }
 
+std::vector<Participant> reserving_holders(const MemcachedClient& client,
+                                           const LockStatus& status) {
+  const Key key = key_of(client, status);
+  detail::Server& server = detail::Cluster::of(client).server_at(parse_servers(status.server)[0]);
+  std::vector<Participant> holders;
+  if (const auto record = detail::parse_record(server.records().read_lock(key).lock)) {
+    for (const detail::Entry& entry : record->entries)
+      if (entry.reserved) holders.push_back(participant_of(entry));
+  }
+  return holders;
+}
+
 Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   detail::Cluster& cluster = detail::Cluster::of(client);
-  const auto key = Key::from_item(client.options().prefix, status.item);
-  if (!key) {
-    throw InvalidKey(
-        fmt::format("\"{}\" is not one of this client's locks: it has a different prefix",
-                    status.item),
-        status.key, status.server);
-  }
+  const Key key = key_of(client, status);
   std::vector<std::string> holder_labels;
-  const auto broken_replica = find_replica(client, *key, [&](const Key& replica) {
+  const auto broken_replica = find_replica(client, key, [&](const Key& replica) {
     holder_labels =
         remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
           return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
@@ -419,7 +436,7 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
     return std::find(holder_labels.begin(), holder_labels.end(), holder_label(entry)) !=
            holder_labels.end();
   };
-  for (const Key& replica : replicas_of(client, *key)) {
+  for (const Key& replica : replicas_of(client, key)) {
     detail::Server& server = cluster.server_of(replica);
     try {
       if (replica.number() != broken_replica->number())
