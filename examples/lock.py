@@ -24,7 +24,7 @@ def _describe(key, options):
     """Returns the options that decide whether two locks exclude each other."""
     parser = _Parser(add_help=False, allow_abbrev=False)
     parser.add_argument("--servers", default=os.environ.get("MEMCACHEDLOCK_SERVERS"))
-    parser.add_argument("--prefix")
+    parser.add_argument("--prefix", default="memcachedlock:")
     parser.add_argument("--scope", default="")
     parser.add_argument("--also", action="append", default=[key])
     parser.add_argument("--slots", type=int, default=1)

@@ -110,6 +110,7 @@ class PythonLock(unittest.TestCase):
         for outer, inner, inner_key in [
                 ([], [], None), ([], ["-s"], None), (["--shared"], [], None),
                 (["--slots=2"], [], None), (["--scope", "a"], ["--scope=a"], None),
+                ([], ["--prefix", "memcachedlock:"], None),
                 (["--also", "second"], [], "second")]:
             self.assertIn("deadlock: this thread already holds", self.nest(outer, inner, inner_key))
 
