@@ -1,7 +1,15 @@
-# Our targets link libmemcached as PkgConfig::LIBMEMCACHED. This function makes that name refer to
-# libmemcached::libmemcached if the project or its package manager provides such a target.
+# Our targets link libmemcached as memcachedlock::libmemcached, which this function defines.
+function(memcachedlock_use_libmemcached target)
+  if(TARGET ${target} AND NOT TARGET memcachedlock::libmemcached)
+    add_library(memcachedlock::libmemcached INTERFACE IMPORTED)
+    target_link_libraries(memcachedlock::libmemcached INTERFACE ${target})
+  endif()
+endfunction()
+
+# Uses the target for libmemcached that the project or its package manager provides, if any.
 function(memcachedlock_use_provided_libmemcached)
-  if(TARGET PkgConfig::LIBMEMCACHED)
+  memcachedlock_use_libmemcached(PkgConfig::LIBMEMCACHED)
+  if(TARGET memcachedlock::libmemcached)
     return()
   endif()
 
@@ -13,13 +21,14 @@ function(memcachedlock_use_provided_libmemcached)
     endif()
   endforeach()
 
-  if(TARGET libmemcached::libmemcached)
-    add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
-    target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE libmemcached::libmemcached)
+  # The config file of a static libmemcached can define its target and then report a failure.
+  if(libmemcached_FOUND OR NOT libmemcached_DIR)
+    memcachedlock_use_libmemcached(libmemcached::libmemcached)
   endif()
 endfunction()
 
 # Defines PkgConfig::LIBMEMCACHED if libmemcached is found, unless the project has that target.
+# Projects can rely on that target, so it is defined even if we use a provided one.
 # The arguments are those of pkg_check_modules(), such as QUIET.
 macro(memcachedlock_find_libmemcached)
   # pkg_check_modules() overwrites cached variables, so it gets another prefix if the project uses
@@ -41,6 +50,7 @@ macro(memcachedlock_find_libmemcached)
       target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE PkgConfig::_memcachedlock_LIBMEMCACHED)
     endif()
   endif()
+  memcachedlock_use_libmemcached(PkgConfig::LIBMEMCACHED)
 endmacro()
 
 # Completes PkgConfig::LIBMEMCACHED if libmemcached is an archive. Its pkg-config file omits the
@@ -48,7 +58,7 @@ endmacro()
 function(memcachedlock_complete_static_libmemcached result)
   set(names "")
   set(libraries ${_memcachedlock_LIBMEMCACHED_LINK_LIBRARIES} ${LIBMEMCACHED_LINK_LIBRARIES})
-  if("${libraries}" MATCHES "([^;]*)/libmemcached\\.a(;|$)")
+  if(TARGET PkgConfig::LIBMEMCACHED AND "${libraries}" MATCHES "([^;]*)/libmemcached\\.a(;|$)")
     set(folder "${CMAKE_MATCH_1}")
     foreach(name IN ITEMS libmemcached.a libhashkit.a libp9y.a)
       if(EXISTS "${folder}/${name}")

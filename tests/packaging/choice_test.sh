@@ -17,6 +17,8 @@ set_target_properties($2 PROPERTIES IMPORTED_LOCATION /${1%%/*}/libmemcached.a)
 END
 }
 config_file generated libmemcached::libmemcached
+config_file failed libmemcached::libmemcached
+echo 'set(libmemcached_FOUND FALSE)' >>"$work/failed/libmemcached-config.cmake"
 config_file renamed libmemcached::other
 config_file installed/lib/cmake/libmemcached libmemcached::libmemcached
 # With Conan, a config file also replaces FindOpenSSL, which would load FindPkgConfig as a side effect.
@@ -46,6 +48,8 @@ expect /pkg_config/libmemcached.a -DOWN='imported;pkg_config'
 expect /generated/libmemcached.a "${like_conan[@]}"
 expect /imported/libmemcached.a -DCMAKE_PREFIX_PATH="$work/generated" -DOWN=imported
 expect "$system" -DCMAKE_PREFIX_PATH="$work/renamed"
+expect "$system" -DCMAKE_PREFIX_PATH="$work/failed"
+expect "$system" -DOWN=wrapper
 expect "$system" -DCMAKE_PREFIX_PATH="$work/installed" -DCMAKE_INSTALL_PREFIX="$work/installed"
 
 # Our own tests must configure with a provided target too.

@@ -8,9 +8,14 @@ if("imported" IN_LIST OWN)
   set_target_properties(libmemcached::libmemcached PROPERTIES IMPORTED_LOCATION /imported/libmemcached.a)
 endif()
 if("built" IN_LIST OWN)
+  find_package(libmemcached CONFIG QUIET NO_DEFAULT_PATH)  # The project builds what it cannot find.
   add_library(memcached STATIC ../consumer/main.cpp)
   set_target_properties(memcached PROPERTIES ARCHIVE_OUTPUT_DIRECTORY built)
   add_library(libmemcached::libmemcached ALIAS memcached)
+endif()
+if("wrapper" IN_LIST OWN)
+  add_library(wrapper INTERFACE)
+  add_library(libmemcached::libmemcached ALIAS wrapper)
 endif()
 if("pkg_config" IN_LIST OWN)
   add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
@@ -24,6 +29,12 @@ else()
   find_package(memcachedlock REQUIRED)
   find_package(memcachedlock REQUIRED)  # Another dependency may repeat the call.
   pkg_check_modules(OTHER QUIET other)  # A project may rely on our config file to define this command.
+endif()
+
+if("wrapper" IN_LIST OWN)
+  find_package(PkgConfig REQUIRED)
+  pkg_check_modules(LIBMEMCACHED REQUIRED IMPORTED_TARGET libmemcached)
+  target_link_libraries(wrapper INTERFACE PkgConfig::LIBMEMCACHED)
 endif()
 
 foreach(target IN ITEMS memcachedlock header_only)
