@@ -50,7 +50,7 @@ def lock(key, *options):
     itself without a limit.
     """
     wanted = _describe(key, options)
-    held = vars(_thread).setdefault("held", [])
+    held = vars(_thread).setdefault(str(os.getpid()), [])  # A forked child holds nothing.
     for other in [] if wanted.has_limit else list(held):
         if (other.is_exclusive or wanted.is_exclusive) and other.names & wanted.names:
             *_, name = (other.names & wanted.names).pop()

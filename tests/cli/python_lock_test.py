@@ -139,6 +139,20 @@ entered.wait()
 """
         self.finish(self.start(setup), "held\n")
 
+    def test_a_forked_child_waits_for_its_parent(self):
+        setup = f"""
+import os
+with lock({self.id()!r}):
+    if child := os.fork():
+        print("forked", flush=True)
+    else:
+        os.closerange(3, 1024)  # The parent's lock lasts while its pipe is open.
+        with lock({self.id()!r}):
+            os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+"""
+        self.assertEqual(self.start(setup).communicate("\n", timeout=60)[0], "forked\nheld\n")
+
     def test_best_effort_mode_needs_no_token(self):
         self.finish(self.start("", "--best-effort"), "held\n")
 
