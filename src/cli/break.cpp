@@ -63,8 +63,10 @@ BreakOutcome break_listed_lock(const Holder& holder, const MemcachedClient& clie
   try {
     const BreakOutcome outcome = break_entries_of(holder, client, lock);
     if (outcome != BreakOutcome::changed) return outcome;
-  } catch (const Unavailable&) {
-    if (break_at_listed_server() == BreakOutcome::freed) return BreakOutcome::freed;
+  } catch (const Unavailable& error) {
+    // A second attempt at the same server would free only one replica of a majority lock.
+    if (error.server() != lock.server && break_at_listed_server() == BreakOutcome::freed)
+      return BreakOutcome::freed;
     throw;
   }
   return break_at_listed_server();

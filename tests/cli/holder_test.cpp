@@ -278,6 +278,48 @@ TEST_F(HolderOption, FindsAMajorityHolderThatLacksTheFirstReplica) {
   EXPECT_TRUE(eventually([&] { return acquired_count == 2; }));
 }
 
+TEST_F(HolderOption, RecognizesAReservationThatLacksTheFirstReplica) {
+  const LocalServer second;
+  const LocalServer third;
+  const std::string all = server.address() + "," + second.address() + "," + third.address();
+  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
+    skip_restart_guard(*one, all);
+  const auto client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+  ASSERT_EQ(run_at(all, {"run", key, "--majority", "--at-least", "1h", "--", "true"}).status, 0);
+  (void)server.ask("delete memcachedlock:" + key);
+
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  EXPECT_NE(status.server, server.address());
+  EXPECT_EQ(mcl::reserving_holders(client, status), status.holders);
+}
+
+TEST_F(Terminal, BreakDoesNotReportOneReplicaAsAFreedLock) {
+  FaultProxy first(server.port());
+  const LocalServer second;
+  const LocalServer third;
+  const std::string all = first.address() + "," + second.address() + "," + third.address();
+  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
+    skip_restart_guard(*one, all);
+  const auto client = patient_client(all);
+  mcl::MajorityLock lock(client, key_at(client, first.address()), {.timeout = 1h});
+  lock.lock();
+
+  shell.type(MEMCACHEDLOCK_PROGRAM " --request-timeout 5s --servers " + all + " break --holder " +
+             this_process() + "; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("[y/N]"));
+  // Only the first request about the lock is lost, so a second attempt would succeed.
+  std::atomic<bool> has_lost_request = false;
+  first.follow([&](std::string& request) {
+    if (contains(request, "^1^") && !has_lost_request.exchange(true)) request.clear();
+    return std::string();
+  });
+  shell.type("y\n");
+  EXPECT_TRUE(shell.says("status=69")) << shell.output();
+  EXPECT_TRUE(contains(shell.output(), "could not be freed")) << shell.output();
+  first.follow(nullptr);
+}
+
 TEST_F(Terminal, BreakShowsAllLocksOfAHolderAndAsksOnce) {
   const auto client = patient_client(server.address());
   mcl::LockSet set(client, {"first", "second"}, {.timeout = 1h});

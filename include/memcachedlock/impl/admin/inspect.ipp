@@ -411,7 +411,11 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
   const Key key = key_of(client, status);
   detail::Server& server = detail::Cluster::of(client).server_at(parse_servers(status.server)[0]);
   std::vector<Participant> holders;
-  if (const auto record = detail::parse_record(server.records().read_lock(key).lock)) {
+  // The server may have any replica of a majority lock.
+  for (const detail::Snapshot& snapshot :
+       server.records().read_all(replicas_of(client, key), detail::no_limit)) {
+    const auto record = detail::parse_record(snapshot.lock);
+    if (!record) continue;
     for (const detail::Entry& entry : record->entries)
       if (entry.reserved) holders.push_back(participant_of(entry));
   }
