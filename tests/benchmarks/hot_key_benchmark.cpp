@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <atomic>
 #include <chrono>
+#include <ctime>
 #include <functional>
 #include <map>
 #include <memory>
@@ -30,17 +31,33 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto work_time = 2ms;
+/// What a call does between reading and writing the row.
+enum class Work { sleep, compute };
+
+std::chrono::nanoseconds thread_cpu_time() {
+  timespec time{};
+  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
+  return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
+}
+
+void perform(Work work) {
+  if (work == Work::sleep) return std::this_thread::sleep_for(2ms);
+  const auto end = thread_cpu_time() + 10ms;
+  while (thread_cpu_time() < end) {
+  }
+}
 
 struct Scenario {
   std::chrono::microseconds delay;  ///< Added to each round trip.
   std::size_t hosts;
   std::size_t threads;  ///< Per host.
+  Work work = Work::sleep;
 };
 
 std::vector<Scenario> scenarios() {
-  if (brief) return {{200us, 2, 2}};
-  return {{200us, 4, 4}, {200us, 8, 1}, {1050us, 4, 4}, {1050us, 8, 1}};
+  if (brief) return {{200us, 2, 2}, {200us, 2, 2, Work::compute}};
+  return {
+      {200us, 4, 4}, {200us, 8, 1}, {1050us, 4, 4}, {1050us, 8, 1}, {1050us, 4, 4, Work::compute}};
 }
 
 enum class Locking { with_zlock, with_lock, peer, row_lock, row_lock_batched, none };
@@ -121,8 +138,11 @@ struct StaleVersion {};
 class Writer {
  public:
   Writer(const Method& method, const mcl::MemcachedClient& client, const std::string& key,
-         Totals& totals)
-      : totals_(totals), database_(postgres_address), update_(make_update(method, client, key)) {}
+         Work work, Totals& totals)
+      : work_(work),
+        totals_(totals),
+        database_(postgres_address),
+        update_(make_update(method, client, key)) {}
 
   void call() {
     const auto begun = Clock::now();
@@ -170,7 +190,7 @@ class Writer {
   void update_with_version_check() {
     totals_.begin_attempt();
     const long version = execute(database_, "SELECT version FROM hot")[0][0].as<long>();
-    std::this_thread::sleep_for(work_time);
+    perform(work_);
     const pqxx::result updated = execute(
         database_,
         fmt::format("UPDATE hot SET version = {} WHERE version = {}", version + 1, version));
@@ -182,7 +202,7 @@ class Writer {
     ++totals_.attempts;
     execute(database_, "BEGIN");
     const long version = execute(database_, "SELECT version FROM hot FOR UPDATE")[0][0].as<long>();
-    std::this_thread::sleep_for(work_time);
+    perform(work_);
     const std::string update = fmt::format("UPDATE hot SET version = {}", version + 1);
     if (batch_commit) {
       execute(database_, update + "; COMMIT");
@@ -192,6 +212,7 @@ class Writer {
     }
   }
 
+  const Work work_;
   Totals& totals_;
   pqxx::connection database_;
   const std::function<void()> update_;
@@ -226,9 +247,8 @@ Figures measure(Cluster& cluster, const Scenario& scenario, const Method& method
   const std::string key = new_key();
   Load load(cluster, {method.name, scenario.hosts, scenario.threads, method.servers, method.client},
             [&](const mcl::MemcachedClient& client) {
-              return [writer = std::make_shared<Writer>(method, client, key, *totals)] {
-                writer->call();
-              };
+              return [writer = std::make_shared<Writer>(method, client, key, scenario.work,
+                                                        *totals)] { writer->call(); };
             });
   std::this_thread::sleep_for(method.warm_up_time());
 
@@ -282,8 +302,8 @@ void print_table(const char* title, const std::vector<Column>& columns,
   fmt::print("\n{}\n\n| Method |", title);
   std::string rule = "|---|";
   for (const Column& column : columns) {
-    fmt::print(" {:.1f} ms, {} × {} |", column.round_trip_ms(), column.scenario.hosts,
-               column.scenario.threads);
+    fmt::print(" {:.1f} ms, {} × {}{} |", column.round_trip_ms(), column.scenario.hosts,
+               column.scenario.threads, column.scenario.work == Work::compute ? ", CPU-bound" : "");
     rule += "---|";
   }
   fmt::print("\n{}\n", rule);
@@ -314,7 +334,7 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
   }
   fmt::print("The columns give the round-trip time and hosts × threads.\n");
   print_table("Calls per second (handoff in round trips)", columns, throughput_cell);
-  print_table("Longest call in ms (attempts per call)", columns, latency_cell);
+  print_table("Longest call in ms (computations per commit)", columns, latency_cell);
 }
 
 }  // namespace
