@@ -117,7 +117,7 @@ struct LockStatus {
 /// Returns the holders that have reserved a lock, whereas LockStatus::reserved describes only the
 /// first holder of a semaphore or a shared lock.
 ///
-/// Reads the lock again from LockStatus::server. Thread-safe.
+/// Reads the lock again, including the other replicas of a majority lock. Thread-safe.
 /// @throws InvalidKey if the lock has a different ClientOptions::prefix.
 /// @throws InvalidServers if the lock's server is not in the client's server list.
 /// @throws Unavailable if the server does not respond.

@@ -6,6 +6,7 @@
 #include <array>
 #include <atomic>
 #include <csignal>
+#include <fstream>
 #include <map>
 #include <string>
 #include <thread>
@@ -292,6 +293,28 @@ TEST_F(HolderOption, RecognizesAReservationThatLacksTheFirstReplica) {
   const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
   EXPECT_NE(status.server, server.address());
   EXPECT_EQ(mcl::reserving_holders(client, status), status.holders);
+}
+
+TEST_F(HolderOption, KeepsAReservationThatTheFirstServerHasMissed) {
+  const LocalServer second;
+  const LocalServer third;
+  const std::string all = server.address() + "," + second.address() + "," + third.address();
+  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
+    skip_restart_guard(*one, all);
+  const auto client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+  Program job(command_line(all, {"run", key, "--majority", "--lease", "1h", "--at-least", "1h",
+                                 "-c", "echo up; " + wait_for(file("go"))}));
+  ASSERT_TRUE(job.says("up"));
+  const std::string holder = holder_named(job.pid());
+  const std::string held = server.get("memcachedlock:" + key);
+  std::ofstream(file("go")).close();
+  ASSERT_EQ(job.wait().status, 0);
+  (void)server.ask("set memcachedlock:" + key + " 0 0 " + std::to_string(held.size()) + "\r\n" +
+                   held);
+
+  const Ended ended = run_at(all, {"break", "--holder", holder, "--yes", "--json"});
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "reserved"}})) << ended.errors;
 }
 
 TEST_F(Terminal, BreakDoesNotReportOneReplicaAsAFreedLock) {

@@ -338,6 +338,23 @@ void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector
   // A failed server lists nothing.
 }
 
+/// Returns whether a majority holder has reserved a replica, which another server may have missed.
+bool has_reserved_replica(const MemcachedClient& client, const Key& key,
+                          const detail::Entry& holder) {
+  const auto is_reserved = [&](const Key& replica) {
+    detail::Server& server = detail::Cluster::of(client).server_of(replica);
+    const auto record = detail::parse_record(server.records().read_lock(replica).lock);
+    return record && std::ranges::any_of(record->entries, [&](const detail::Entry& entry) {
+             return entry.reserved && holder_label(entry) == holder_label(holder);
+           });
+  };
+  try {
+    return find_replica(client, key, is_reserved).has_value();
+  } catch (const Unavailable&) {
+    return false;
+  }
+}
+
 Key key_of(const MemcachedClient& client, const LockStatus& status) {
   auto key = Key::from_item(client.options().prefix, status.item);
   if (!key) {
@@ -416,8 +433,11 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
        server.records().read_all(replicas_of(client, key), detail::no_limit)) {
     const auto record = detail::parse_record(snapshot.lock);
     if (!record) continue;
-    for (const detail::Entry& entry : record->entries)
-      if (entry.reserved) holders.push_back(participant_of(entry));
+    for (const detail::Entry& entry : record->entries) {
+      if (entry.reserved ||
+          (entry.belongs_to_majority_lock() && has_reserved_replica(client, key, entry)))
+        holders.push_back(participant_of(entry));
+    }
   }
   return holders;
 }
