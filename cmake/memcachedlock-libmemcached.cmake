@@ -22,7 +22,7 @@ function(memcachedlock_use_provided_libmemcached)
   endforeach()
 
   # The config file of a static libmemcached can define its target and then report a failure.
-  if(libmemcached_FOUND OR NOT DEFINED libmemcached_FOUND OR NOT libmemcached_DIR)
+  if(libmemcached_FOUND OR NOT libmemcached_DIR)
     memcachedlock_use_libmemcached(libmemcached::libmemcached)
   endif()
 endfunction()

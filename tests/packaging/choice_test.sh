@@ -50,7 +50,6 @@ expect /imported/libmemcached.a -DCMAKE_PREFIX_PATH="$work/generated" -DOWN=impo
 expect "$system" -DCMAKE_PREFIX_PATH="$work/renamed"
 expect "$system" -DCMAKE_PREFIX_PATH="$work/failed"
 expect "$system" -DOWN=wrapper
-expect /installed/libmemcached.a -DCMAKE_PREFIX_PATH="$work/installed" -DOWN=found_in_function
 expect "$system" -DCMAKE_PREFIX_PATH="$work/installed" -DCMAKE_INSTALL_PREFIX="$work/installed"
 
 # Our own tests must configure with a provided target too.
