@@ -295,6 +295,24 @@ TEST_F(HolderOption, RecognizesAReservationThatLacksTheFirstReplica) {
   EXPECT_EQ(mcl::reserving_holders(client, status), status.holders);
 }
 
+TEST_F(HolderOption, LooksForReservationsWhileAServerRejectsCommands) {
+  const LocalServer second;
+  const LocalServer third;
+  FaultProxy proxy(third.port());
+  const std::string all = server.address() + "," + second.address() + "," + proxy.address();
+  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
+    skip_restart_guard(*one, all);
+  const auto client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+  mcl::MajorityLock lock(client, key, {.timeout = 1h});
+  lock.lock();
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+
+  proxy.arm({.fault = FaultProxy::Fault::garbage, .text = "CLIENT_ERROR unauthenticated\r\n"});
+  EXPECT_TRUE(mcl::reserving_holders(patient_client(all), status).empty());
+  proxy.heal();
+}
+
 TEST_F(HolderOption, KeepsAReservationThatTheFirstServerHasMissed) {
   const LocalServer second;
   const LocalServer third;

@@ -341,18 +341,18 @@ void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector
 /// Returns whether a majority holder has reserved a replica, which another server may have missed.
 bool has_reserved_replica(const MemcachedClient& client, const Key& key,
                           const detail::Entry& holder) {
-  const auto is_reserved = [&](const Key& replica) {
-    detail::Server& server = detail::Cluster::of(client).server_of(replica);
-    const auto record = detail::parse_record(server.records().read_lock(replica).lock);
-    return record && std::ranges::any_of(record->entries, [&](const detail::Entry& entry) {
-             return entry.reserved && holder_label(entry) == holder_label(holder);
-           });
+  const auto is_reservation = [&](const detail::Entry& entry) {
+    return entry.reserved && holder_label(entry) == holder_label(holder);
   };
-  try {
-    return find_replica(client, key, is_reserved).has_value();
-  } catch (const Unavailable&) {
-    return false;
-  }
+  return std::ranges::any_of(replicas_of(client, key), [&](const Key& replica) {
+    detail::Server& server = detail::Cluster::of(client).server_of(replica);
+    try {
+      const auto record = detail::parse_record(server.records().read_lock(replica).lock);
+      return record && std::ranges::any_of(record->entries, is_reservation);
+    } catch (const Error&) {  // The other servers can still be read.
+      return false;
+    }
+  });
 }
 
 Key key_of(const MemcachedClient& client, const LockStatus& status) {
