@@ -45,6 +45,20 @@ Outcomes outcomes_in(const Ended& ended) {
 
 using HolderOption = Cli;
 
+/// Three servers that grant majority locks at once.
+class MajorityHolder : public Cli {
+ protected:
+  MajorityHolder() {
+    for (const LocalServer* const one : {&server, &second, &third}) skip_restart_guard(*one, all);
+  }
+
+  LocalServer second;
+  LocalServer third;
+  const std::string all = server.address() + "," + second.address() + "," + third.address();
+  const mcl::MemcachedClient client = patient_client(all);
+  const std::string key = key_at(client, server.address());
+};
+
 TEST_F(HolderOption, FreesTheLocksOfOneProcessInAllScopes) {
   const auto client = patient_client(server.address());
   const std::string long_key(500, 'k');
@@ -183,15 +197,10 @@ TEST_F(HolderOption, StopsInspectingLocksAtTheTimeLimit) {
   proxy.follow(nullptr);
 }
 
-TEST_F(HolderOption, FreesScopedMajorityLocksWhileAServerIsDown) {
-  const LocalServer second;
-  LocalServer third;
-  const std::string all = server.address() + "," + second.address() + "," + third.address();
-  for (const LocalServer* const one : {&std::as_const(server), &second, &std::as_const(third)})
-    skip_restart_guard(*one, all);
+TEST_F(MajorityHolder, FreesScopedMajorityLocksWhileAServerIsDown) {
   std::vector<std::string> keys;
   for (int index = 0; index < 20; ++index) keys.push_back("orders/" + std::to_string(index));
-  mcl::LockSet set(patient_client(all), keys, {.timeout = 1h, .scope = "shop", .majority = true});
+  mcl::LockSet set(client, keys, {.timeout = 1h, .scope = "shop", .majority = true});
   set.lock();
   third.stop();
 
@@ -227,15 +236,7 @@ TEST_F(HolderOption, FreesLocksBehindAProxyWhileAnotherNodeIsDown) {
   EXPECT_FALSE(lock.extend());
 }
 
-TEST_F(HolderOption, FindsAMajorityHolderThatLacksTheFirstReplica) {
-  const LocalServer second;
-  const LocalServer third;
-  const std::string all = server.address() + "," + second.address() + "," + third.address();
-  const auto client = patient_client(all);
-  const std::string key = key_at(client, server.address());
-  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
-    skip_restart_guard(*one, all);
-
+TEST_F(MajorityHolder, FindsAMajorityHolderThatLacksTheFirstReplica) {
   Program holder(
       command_line(all, {"run", key, "--majority", "--lease", "1h", "-c", "echo up; sleep 300"}));
   ASSERT_TRUE(holder.says("up"));
@@ -279,14 +280,7 @@ TEST_F(HolderOption, FindsAMajorityHolderThatLacksTheFirstReplica) {
   EXPECT_TRUE(eventually([&] { return acquired_count == 2; }));
 }
 
-TEST_F(HolderOption, RecognizesAReservationThatLacksTheFirstReplica) {
-  const LocalServer second;
-  const LocalServer third;
-  const std::string all = server.address() + "," + second.address() + "," + third.address();
-  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
-    skip_restart_guard(*one, all);
-  const auto client = patient_client(all);
-  const std::string key = key_at(client, server.address());
+TEST_F(MajorityHolder, RecognizesAReservationThatLacksTheFirstReplica) {
   ASSERT_EQ(run_at(all, {"run", key, "--majority", "--at-least", "1h", "--", "true"}).status, 0);
   (void)server.ask("delete memcachedlock:" + key);
 
@@ -313,14 +307,7 @@ TEST_F(HolderOption, LooksForReservationsWhileAServerRejectsCommands) {
   proxy.heal();
 }
 
-TEST_F(HolderOption, KeepsAReservationThatTheFirstServerHasMissed) {
-  const LocalServer second;
-  const LocalServer third;
-  const std::string all = server.address() + "," + second.address() + "," + third.address();
-  for (const LocalServer* const one : {&std::as_const(server), &second, &third})
-    skip_restart_guard(*one, all);
-  const auto client = patient_client(all);
-  const std::string key = key_at(client, server.address());
+TEST_F(MajorityHolder, KeepsAReservationThatTheFirstServerHasMissed) {
   Program job(command_line(all, {"run", key, "--majority", "--lease", "1h", "--at-least", "1h",
                                  "-c", "echo up; " + wait_for(file("go"))}));
   ASSERT_TRUE(job.says("up"));
