@@ -183,9 +183,73 @@ TEST_F(HangingServer, DelaysTheExitOnlyForASetWhoseReleaseWasSkipped) {
     return elapsed;
   };
   const std::vector keys{key_at(servers[0], "c"), key_at(servers[0], "d")};
-  EXPECT_TRUE(sim::is_within(time_to_exit(keys, true), 650ms, 750ms));
+  EXPECT_TRUE(sim::is_within(time_to_exit(keys, true), 650ms, 1s));
   EXPECT_TRUE(sim::is_within(time_to_exit(keys, false), 0ms, 400ms));
   EXPECT_TRUE(sim::is_within(time_to_exit({keys[0]}, true), 0ms, 400ms));
+}
+
+/// Processes that destroy sets while the first server hangs, and then exit.
+class ExitAfterSkippedReleases : public HangingServer {
+ protected:
+  struct Workload {
+    int threads = 1;
+    int sets_per_thread = 8;
+  };
+
+  /// Returns the time from the start of the stall to the end of the process.
+  sim::Time time_to_exit(
+      Workload workload, const std::function<void()>& before_exit = [] {}) {
+    sim::Time stalled_at{};
+    sim::Process([&] {
+      const mcl::MemcachedClient own = new_client();
+      std::vector<std::vector<mcl::LockSet>> sets(static_cast<std::size_t>(workload.threads));
+      for (std::vector<mcl::LockSet>& of_thread : sets) {
+        for (int count = 0; count < workload.sets_per_thread; ++count)
+          of_thread.emplace_back(own, std::vector{new_key(), new_key()}, long_lease).lock();
+      }
+      sim::sleep(400ms);
+      servers[0].pause(stall);
+      stalled_at = sim::now();
+      {
+        std::vector<std::jthread> threads;
+        threads.reserve(sets.size());
+        for (std::vector<mcl::LockSet>& of_thread : sets)
+          threads.emplace_back([&of_thread] { of_thread.clear(); });
+      }
+      EXPECT_LT(sim::now() - stalled_at, 1'200ms);
+      before_exit();
+    }).join();
+    return sim::now() - stalled_at;
+  }
+  std::string new_key() {
+    return keys.emplace_back(key_at(servers[0], std::to_string(keys.size()) + "/"));
+  }
+
+  const mcl::LockOptions long_lease{.timeout = 30s};
+  sim::Time stall = 10min;
+  std::vector<std::string> keys;
+};
+
+TEST_F(ExitAfterSkippedReleases, FreesAllKeysIfTheStallEndsWithinTheSavedTime) {
+  stall = sim::between(2'500ms, 7'500ms);
+  EXPECT_TRUE(sim::is_within(time_to_exit({}), stall, stall + 400ms));
+  EXPECT_TRUE(mcl::LockSet(client, keys).try_lock());
+}
+
+TEST_F(ExitAfterSkippedReleases, WaitsOneTimeoutPerSetOfOneThread) {
+  EXPECT_TRUE(sim::is_within(time_to_exit({.threads = 4, .sets_per_thread = 5}), 5s, 6'700ms));
+}
+
+TEST_F(ExitAfterSkippedReleases, WaitsAtMostAMinute) {
+  EXPECT_TRUE(sim::is_within(time_to_exit({.sets_per_thread = 90}), 61s, 63s));
+}
+
+TEST_F(ExitAfterSkippedReleases, DoesNotWaitOnceTheSavedTimeHasPassed) {
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, [] { sim::sleep(10s); }), 11s, 12'500ms));
+}
+
+TEST_F(ExitAfterSkippedReleases, DoesNotWaitForAServerThatRefusesConnections) {
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, [&] { servers[0].stop(); }), 1s, 2'500ms));
 }
 
 TEST_F(HangingServer, IsStillAskedByOtherLocks) {

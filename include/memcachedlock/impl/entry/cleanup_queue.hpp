@@ -27,9 +27,7 @@ enum class WasStored {
   maybe,
   /// The entry was stored, and unlock() sent its removal without waiting for the response. The
   /// cleanup must check that the removal arrived, and notify the next waiter.
-  removal_sent,
-  /// The entry was stored, and the release of its set failed fast without contacting the server.
-  removal_skipped
+  removal_sent
 };
 
 /// Runs remove_entry() in the background, on the renewal thread of the lock's server, and retries
@@ -49,6 +47,8 @@ void reserve_cleanup_memory();
 /// Whether schedule_removal() would succeed, which needs room for one more pending removal and a
 /// running background thread. Starts that thread if necessary.
 bool can_schedule_removal(Server& server) noexcept;
+/// Whether any removal is pending in this process.
+bool has_pending_removals() noexcept;
 /// Whether so many removals are pending that those of doubtful use should be left out.
 bool has_removal_backlog() noexcept;
 /// Whether unlock() may release `count` locks without waiting for the responses, and let a

@@ -16,7 +16,6 @@
 #include "../spec/lock_spec.hpp"
 #include "../waiting/handoff_data.hpp"
 #include "../wire/record.hpp"
-#include "cleanup_queue.hpp"
 #include "home_servers.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
@@ -115,7 +114,7 @@ struct HeldEntry {
   void remove_now() noexcept;
   /// Removes the entry in the background, because it is not needed any more. A second call does
   /// nothing.
-  void remove_async(WasStored was_stored = WasStored::yes) noexcept;
+  void remove_async() noexcept;
   /// Adds the duration of this hold to the key's statistics, from which waiters estimate how long
   /// they will wait.
   void note_hold() const;

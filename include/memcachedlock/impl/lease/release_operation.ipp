@@ -1,6 +1,8 @@
 #include "release_operation.hpp"
 
+#include <algorithm>
 #include <cassert>
+#include <memory>
 #include <new>
 #include <utility>
 
@@ -8,11 +10,29 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "min_lock_time.hpp"
+#include "retry_task.hpp"
 #include "set_release.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
+
+/// A set whose release fails fast would leave all its keys locked if the process exited during a
+/// short stall. The exit therefore waits for the background removals, at most until the calling
+/// thread would have finished if each of its skipped releases had waited for a timeout.
+void delay_exit_for_removals(const RoutedLock& lock) noexcept try {
+  thread_local constinit Clock::time_point end_of_saved_time{};
+  end_of_saved_time =
+      std::max(end_of_saved_time, Clock::now()) + lock->cluster->options().operation_timeout;
+
+  // The task keeps the client alive through `lock`, so that only the exit stops it.
+  const auto is_done = [lock, until = end_of_saved_time](bool is_within_exit_deadline) {
+    return !is_within_exit_deadline || Clock::now() >= until || !has_pending_removals();
+  };
+  std::make_shared<RetryTask>(lock.server().address(), is_done)
+      ->schedule_on(lock.server().acquire_scheduler());
+} catch (const std::exception&) {  // Without a thread or memory, the exit does not wait.
+}
 
 /// Releases replicas at one server.
 void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept {
@@ -25,8 +45,6 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
   if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
 
-  // A set that fails fast would leave all its keys locked if the process exited during a short
-  // stall, so the exit waits for its removals instead.
   const bool is_set_skipped = calls.size() > 1 && server.health().fails_fast();
 
   for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
@@ -38,11 +56,10 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
 
   for (ReleaseCall& call : calls) {
     if (!call.outcome) call.replica->remove_or_hand_off(call, options.await);
-    if (is_set_skipped && call.outcome == Release::unavailable && !call.should_stay_reserved)
-      call.replica->entries().first().held_entry.remove_async(WasStored::removal_skipped);
     call.replica->conclude_release(call);
   }
   retry_failed_reservations(calls);
+  if (is_set_skipped) delay_exit_for_removals(calls.front().replica->routed_lock());
 }
 
 /// Calls release_replicas() in a background thread of the server. Returns false if that thread
