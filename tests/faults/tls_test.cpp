@@ -172,8 +172,8 @@ TEST_F(Tls, RefusesAnUnknownAuthority) {
 TEST_F(Tls, VerifiesTheName) {
   certificates.issue("named", "DNS:localhost,DNS:locks.test");
   const LocalServer named(certificates.arguments("named"));
-  expect_refusal(named.address(),
-                 {"not valid for the name \"127.0.0.1\"", "TlsOptions::server_name"});
+  expect_refusal(named.address(), {"not valid for the name \"127.0.0.1\"", "subjectAltName",
+                                   "TlsOptions::server_name"});
   expect_refusal("localhost:" + std::to_string(server.port()),
                  {"not valid for the name \"localhost\""});
   lock_once(mcl::Lock(client("localhost:" + std::to_string(named.port())), "first"));

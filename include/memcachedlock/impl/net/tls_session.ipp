@@ -29,8 +29,8 @@ std::string certificate_advice(long verify_result, const std::string& name) {
     case X509_V_ERR_HOSTNAME_MISMATCH:
     case X509_V_ERR_IP_ADDRESS_MISMATCH:
       return fmt::format(
-          "it is not valid for the name \"{}\"; list the server under a name in its certificate, "
-          "or set TlsOptions::server_name to such a name{}",
+          "it is not valid for the name \"{}\"; list the server under a name in its certificate's "
+          "subjectAltName, or set TlsOptions::server_name to such a name{}",
           redacted_setting(name), malformed_setting_hint("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
