@@ -21,8 +21,17 @@ namespace memcachedlock {
 /// DeferredWaits, none of them has any effect.
 ///
 /// In your own loop, LockOptions::max_pending can reject a retry as if it were a new transaction. A
-/// retry is exempt only if the previous attempt waited for a lock. See `guide/edge-cases.md` for
-/// other limitations.
+/// retry is exempt only if the previous attempt waited for a lock.
+///
+/// In the following cases, a call waits for its lock while the transaction may hold row locks. If
+/// the lock's holder needs one of those rows, the two deadlock until a lease expires. To avoid the
+/// deadlock, acquire the locks in a fixed order and before the first write.
+/// - The transaction writes before acquiring its first lock.
+/// - The thread has no DeferredWaits, or more than one, as in a nested run_transaction().
+/// - The locks have different owners or different `max_wait` values.
+/// - The body catches a conflict and continues.
+/// - The call has a wait timeout, a deadline or a stop token. This affects only the last attempt,
+///   and attempts after a deferred wait has timed out or been canceled.
 class MEMCACHEDLOCK_EXPORT DeferredWaits {
  public:
   /// Starts the first attempt, without contacting memcached.

@@ -38,6 +38,21 @@ namespace memcachedlock {
 /// - The time left on the lease is less than the RLock's `timeout`. Inside with_zlock(), this
 ///   condition is waived if the call has waited for the key or sets `max_pending`.
 ///
+/// The following also applies to an RLock inside with_zlock() on the same key:
+/// - If the outer lease expires while the RLock retries through an outage, the RLock reacquires the
+///   key, or throws LeaseLost if your code has accessed the lease.
+/// - Releasing the RLock does not contact memcached, so the release cannot discover that the lock
+///   was lost. Unless the process already knows of the loss, you get only a warning, not LeaseLost.
+/// - By default, with_zlock() does not wait for the restart guard, so the first nested RLock does
+///   the waiting, according to its own LockOptions::restart_guard. If you set `restart_guard` on
+///   the outer call, only the outer call's guard applies.
+/// - While the RLock waits for its guard, the enclosing with_zlock() calls of the same owner keep
+///   their keys, even beyond their `timeout`, so other writers of those keys wait too. An enclosing
+///   fail-closed lock is not extended in this way, so set `renew` on it.
+/// - If the RLock waits only for the restart pause, or the restart erased an enclosing lease, the
+///   calls may release their keys instead. That risks the deadlock that "Nested leases" in
+///   `guide/edge-cases.md` describes.
+///
 /// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
 /// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED RLock : public BasicLock {

@@ -34,6 +34,17 @@ struct ZLockOptions {
   /// The owner that may reenter the lock (default: the calling thread).
   OwnerId owner = OwnerId::this_thread();
   /// What an acquisition does when memcached is unavailable (default: continue unlocked).
+  ///
+  /// While calls run unlocked, each process still serializes its own calls per key, which take
+  /// turns (see `guide/edge-cases.md`):
+  /// - Calls keep their FIFO order across the outage, with the exceptions that "A waiter can lose
+  ///   its FIFO position" in `src/PROTOCOL.md` lists.
+  /// - A call waits for its turn for at most a quarter of its wait timeout (`max_wait` or the time
+  ///   to its deadline), and then runs without a turn. A stop request during the wait throws
+  ///   Cancelled.
+  /// - Nested calls, readers, Locked::try_call() and asynchronous operations do not wait for turns.
+  ///   A call in an outer transaction waits for a turn only if it was already waiting for the lock
+  ///   when the outage began.
   OnUnavailable on_unavailable = OnUnavailable::proceed;
   /// Which clients wait after memcached is restarted or flushed (default: none).
   RestartGuard restart_guard = RestartGuard::off;
@@ -70,7 +81,12 @@ struct ZLockOptions {
   ///
   /// The last three conditions ensure that no code can observe the lease. The automatic first lease
   /// is 400 ms, or more for many keys or a distant server. With this lease, a stall causes lock
-  /// loss only if another writer takes the key. See `guide/edge-cases.md`.
+  /// loss only if another writer takes the key. A process that crashes while waiting is still
+  /// granted the lock, and blocks the key for one first lease.
+  ///
+  /// Other calls and ZLock objects get their full `timeout` from the start, because losing the
+  /// lease would cost them more than a retry. If you set `first_lease` anyway, a stall can lose the
+  /// lock or make fence() throw LeaseLost.
   std::chrono::milliseconds first_lease{0};
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
@@ -79,6 +95,10 @@ struct ZLockOptions {
   /// even if the client has an observer, whose events may then repeat a fencing token. This
   /// shortcut is never used if the function can see the lease, as through a Lease parameter (see
   /// `first_lease`).
+  ///
+  /// With a limit, a fail-open call also bypasses a server whose round trips take a third of
+  /// ClientOptions::operation_timeout, as soon as a call has to wait for its key. The server is
+  /// still used if a round trip takes less than 5 ms or less than a quarter of a typical call.
   int max_pending = 0;
 
   /// Returns the subset of these options that LockOptions also has.
