@@ -14,6 +14,10 @@ namespace memcachedlock {
 /// @endcode
 /// A ConflictIf is accepted wherever a conflict's exception type is. The library cannot throw it,
 /// so with Transaction::outside, list a plain exception type first.
+///
+/// The predicate of a ConflictIf or a ConflictResult can be a function pointer, a member pointer or
+/// a lambda without captures. You can combine both forms with plain exception types, and name the
+/// combination with AnyOf.
 template <class Exception, auto predicate>
 struct ConflictIf {};
 

@@ -104,7 +104,8 @@ inline constexpr detail::LikeFunction<detail::CreateFenceTable> create_fence_tab
 ///
 /// Call it after all memcached servers have been replaced at once, because tokens then start over.
 /// Also call it once if fence() has received tokens for this key from more than one
-/// LockOptions::scope. The call scans the whole table.
+/// LockOptions::scope or ClientOptions::prefix, after switching all applications to passing the
+/// Lease to fence(). The call scans the whole table.
 /// @warning Make sure that no earlier holder is still running, because its writes are no longer
 /// rejected after the reset.
 inline constexpr detail::LikeFunction<detail::ResetFence> reset_fence{};

@@ -43,7 +43,8 @@ struct OwnHolds {};
 /// others, and start over if a try_lock() fails. Because try_lock() cannot overtake the waiters in
 /// a FIFO queue, it keeps failing on a contended lock. Use a LockSet instead. Alternatively, nest
 /// guards in a fixed order and set LockOptions::renew, so that the outer lock does not expire
-/// while you wait for the inner one.
+/// while you wait for the inner one. Two Lock objects with equal keys make both functions spin
+/// forever, whereas a LockSet accepts duplicate keys.
 ///
 /// Threads may share a lock object like a std::mutex, and each thread sees and releases only its
 /// own acquisition. Even when an exclusive lock fails open (OnUnavailable::proceed), threads that
@@ -95,6 +96,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// @throws std::system_error if the thread already holds this Lock.
   void lock() &;
   /// Like lock(), but throws Cancelled when a stop is requested.
+  ///
+  /// A wait can time out or be canceled only between memcached commands. It can also be canceled
+  /// during the restart pause.
   void lock(const std::stop_token& stop) &;
   /// Deprecated, because a temporary releases the lock at the end of the statement.
   [[deprecated("a temporary releases the lock at once; give it a name")]] void lock() && { lock(); }
@@ -190,6 +194,11 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   ///
   /// The call can also block for a network timeout, because it sometimes needs the response: for
   /// example, with the binary protocol, if the key has waiters, or if all connections are busy.
+  ///
+  /// It is safe to call `exit()` immediately after unlock() or release(), but if the release has
+  /// timed out, the key can then stay locked until its lease expires. Before `_exit()` or `exec()`,
+  /// call release(), because the key can also stay locked if unlock() uses a connection that turns
+  /// out to be broken.
   void unlock() noexcept;
   /// Equivalent to unlock(), which releases the lock in either mode.
   void unlock_shared() noexcept { unlock(); }

@@ -38,7 +38,8 @@ class LockRef;
 ///
 /// Sets cannot deadlock with each other, regardless of the order in which you list their keys. Code
 /// that locks some of the same keys one by one must do so in the order of Key::item(), or it can
-/// deadlock with a set.
+/// deadlock with a set. Do not split a sorted list into several sets that you hold together,
+/// because keys that are stored under a digest, such as those with spaces, sort by that digest.
 ///
 /// The class meets the standard *TimedLockable* and *SharedTimedLockable* requirements, so it works
 /// with std::lock_guard, std::unique_lock and std::shared_lock. Threads may share a set, which has
@@ -48,6 +49,9 @@ class LockRef;
 /// in one round trip. A batch has at most 32 keys in best-effort mode and with the binary protocol.
 /// With LockOptions::majority, an acquire that is asynchronous or cannot wait takes two round trips
 /// per key. See `guide/multi-key-locks.md`.
+///
+/// A renewed majority set acquires its third replicas in background threads, about 170 for 1,000
+/// keys at a round trip of 10 ms. set_thread_limit() limits their number.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
   /// The maximum number of keys in a set.
@@ -157,6 +161,10 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
   /// Cancels the minimum lock time of all keys. See BasicLock::waive_at_least().
   void waive_at_least() noexcept;
   /// Renews the leases of all keys, and returns false if any key is lost. See BasicLock::extend().
+  ///
+  /// If a server has failed, a large majority set can throw Unavailable before all keys are
+  /// acquired on the third server. With network timeouts of 300 ms and a round trip of 20 ms, this
+  /// begins at about 150 keys. Call the function again, or use LockOptions::renew.
   [[nodiscard]] bool extend();
 
   /// Returns whether all keys are held and no lease has expired, without contacting memcached.

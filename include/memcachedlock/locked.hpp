@@ -27,6 +27,9 @@ class LockedFunction;
 /// Call it with the wrapped function's arguments. Several threads may call a const Locked
 /// concurrently if the wrapped function is thread-safe. Copies share the client. To store one as a
 /// class member, use LockedFunction.
+///
+/// try_call(), deadlines and stop tokens apply only to the outermost wrapper, so `with_lock("a",
+/// with_lock("b", f))` still waits for `"b"`. To limit both waits, lock both keys in one wrapper.
 template <class Runner, class KeyFn, class F>
 class MEMCACHEDLOCK_WARN_UNUSED Locked {
  public:
@@ -57,7 +60,7 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
     return std::move(*this);
   }
 
-  /// Returns a wrapper whose calls throw TimedOut if the wrapped function has not started by the
+  /// Returns a wrapper whose calls throw TimedOut if they are still waiting for the lock at the
   /// deadline `time`.
   /// @code
   /// save.with_deadline(context.deadline()).with_stop(token)(page);
@@ -65,6 +68,10 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
   /// LockOptions::max_wait still applies. The remaining time is computed once, so later clock
   /// adjustments have no effect. As with with_stop(), a running function is not interrupted, and
   /// the result must not outlive this object.
+  ///
+  /// The deadline does not limit the round trips for uncontended keys, so the function can start
+  /// later. After a conflict, with_zlock() retries even if the deadline has passed. If the retry
+  /// has to reacquire the lock, a stop token can still cancel it.
   template <class Clock, class Duration>
   [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) const& {
     return view(callable_, limits_.with(time));

@@ -31,6 +31,8 @@ namespace memcachedlock {
 /// All users of a key must use MajorityLock or LockOptions::majority. If a plain Lock and a
 /// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. The mismatch can
 /// go undetected while the key's first server is down or slow, or has just stalled or restarted.
+/// If the locks then overlap, a majority lock with LockOptions::renew reports a loss about a second
+/// after it can reach that server, so shorter holds go unnoticed.
 ///
 /// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
 /// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the

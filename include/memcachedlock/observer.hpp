@@ -111,6 +111,20 @@ enum class GrantKind {
 /// | `overloaded`      | `given_up` in addition to `warning` |
 /// | `locks_back`      | none                                |
 /// | `degraded_quorum` | `unavailable` or `servers_differ`   |
+///
+/// The following warnings have thresholds:
+/// - `nested_wait`: A thread has waited for 3 s while holding another lock.
+/// - `slow_holder`: A ZLock has waited for the same holder for 3 s. Any other lock without a wait
+///   timeout has waited for a holder in its own process for that holder's whole lease duration (at
+///   least 3 s), without causing another warning. If the holder is only running a long job, set
+///   LockOptions::max_wait.
+/// - `long_lease`: A process waited or retried for at least 2 s until a holder's lease expired.
+/// - `long_queue`: Eight calls in one process have queued for a ZLock without `max_pending`, and
+///   the queue has not drained in 3 s. Readers that never wait do not count.
+/// - `conflict_under_lock`: A call made several attempts under its lock, and all of them
+///   conflicted.
+/// - `degraded_quorum`: A server that stores majority locks has failed every background poll for at
+///   least 5 s. The warning repeats once per minute.
 enum class WarningKind {
   lost_lease,      ///< A lease was lost, and no result or exception has reported it.
   unlocked_run,    ///< A call is running unlocked because memcached is unavailable.

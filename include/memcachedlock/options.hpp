@@ -144,6 +144,10 @@ struct LockOptions {
   ///
   /// lock_shared() always acquires a shared lock. A new reader queues behind a waiting writer, so
   /// readers cannot starve writers. Readers may have equal fencing tokens.
+  ///
+  /// A key has at most 1,000 holders, and further readers wait. Stay well below that, also with
+  /// `slots`, because every memcached round trip for the key reads the full list of holders, and
+  /// each holder keeps a copy in memory.
   Mode mode = Mode::exclusive;
   /// Maximum number of concurrent holders, from 1 to 1000 (default: 1).
   ///
@@ -157,8 +161,17 @@ struct LockOptions {
   /// The key stays locked for at least this long after the acquisition, even if the holder releases
   /// it earlier. Until then, not even the same owner can acquire it again. Use this option with
   /// try_lock() to run a short job only once when several hosts start it at slightly different
-  /// times. It cannot be combined with OwnerId::named(). See `guide/leases.md` for the behavior on
-  /// crashes, process exit, outages and reentry.
+  /// times. It cannot be combined with OwnerId::named(). If an RLock is acquired recursively, the
+  /// value of the outermost acquisition applies. See `guide/recipes.md` for crashes and outages.
+  ///
+  /// Until the time has elapsed, a released key uses about 2.4 KB in the process and keeps its
+  /// client's connections and threads alive, so that it can be restored after a restart. Share one
+  /// client among all jobs, because a client per job can exhaust memcached's connections.
+  ///
+  /// If the process exits before the time has elapsed, the key may be freed late by up to 5 s plus
+  /// 0.1% of `at_least`. If memcached does not respond to the release, the release is retried until
+  /// the lease expires, and `exit()` waits up to a minute for it, or only a second if memcached
+  /// refuses connections.
   std::chrono::milliseconds at_least{0};
   /// Wait timeout of lock(), with_lock() and with_rlock(), which throw TimedOut when it elapses.
   ///
@@ -170,7 +183,8 @@ struct LockOptions {
   ///
   /// Must be at least `timeout`, or 0 for no limit (default: 0). When the limit is reached, a stop
   /// is requested on the BasicLock::lost() token and the lease expires. Each call to extend()
-  /// restarts the countdown.
+  /// restarts the countdown. A call that hangs beyond the limit loses its lock, but counts toward
+  /// `max_pending` until it returns.
   std::chrono::milliseconds max_hold{0};
   /// Whether to hold the lock on a quorum (two of three servers) for high availability
   /// (default: false).

@@ -4,12 +4,11 @@
 
 #include "memcachedlock/detail/export.hpp"
 
-#include "memcachedlock/detail/stores/postgres.hpp"
-
 #include <pqxx/pqxx>
 #include <string>
 
 #include "memcachedlock/detail/stores/fence_table.hpp"
+#include "memcachedlock/detail/stores/postgres.hpp"
 #include "memcachedlock/detail/stores/postgres_fence.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fence_options.hpp"
@@ -105,7 +104,8 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 /// different scopes can still block or conflict with each other.
 ///
 /// A successful call takes one round trip for any number of keys, and one more if a key is not
-/// ASCII.
+/// ASCII. A stale writer of several keys locks all their rows before it is rejected, so PostgreSQL
+/// can report a lock timeout or a conflict instead of LeaseLost.
 /// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresFenceRows{&work}, options).fence(lease);

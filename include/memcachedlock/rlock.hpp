@@ -22,6 +22,8 @@ namespace memcachedlock {
 ///
 /// Reentering within a process never shortens the lease, and normally does not contact memcached.
 /// If a nested acquisition sets LockOptions::renew, the lease is renewed from then on.
+/// If it has a longer `timeout` than the outermost one, call its extend() to get the longer lease,
+/// which happens automatically only inside a ZLock, as described below.
 ///
 /// Pass a stop token only to the outermost acquisition. After a stop request, a nested acquisition
 /// with that token throws Cancelled even though it would not have to wait, which can interrupt the
@@ -55,6 +57,8 @@ namespace memcachedlock {
 ///
 /// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
 /// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).
+/// An exclusive lock cannot be downgraded either: if its owner also acquires a shared lock and then
+/// releases the exclusive one, the key stays exclusive until both are released.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED RLock : public BasicLock {
  public:
   /// Constructs an unlocked lock without contacting memcached.

@@ -49,6 +49,10 @@ class MEMCACHEDLOCK_EXPORT Server {
   /// Simulates a hang: the server stops responding. It keeps its locks, whose leases still expire.
   void pause();
   /// Resumes after pause(). The server then responds to the commands that arrived in the meantime.
+  ///
+  /// The server also executes an acquisition that timed out during the pause, and the library
+  /// releases that lock shortly afterward. Continue the test with lock(), because try_lock() could
+  /// find the key held.
   /// @throws std::system_error if the thread cannot be started.
   void resume();
 

@@ -157,7 +157,12 @@ template <class KeyFn, class F>
 ///
 /// A retry needs the original arguments. Every attempt except the last therefore receives a copy of
 /// any argument that the function could move from. If such an argument cannot be copied, the call
-/// is not retried. A call without a key is not retried either.
+/// is not retried and logs a warning. A call without a key is not retried either.
+///
+/// A move-only argument, or a container of such elements, prevents retries. So does a derived
+/// object that is passed as an rvalue of its polymorphic base class, because a copy would slice it.
+/// An object from a library built without RTTI can be mistaken for a derived one, unless its class
+/// is `final`. To allow retries, take the argument by `const` reference in a non-template function.
 ///
 /// In other respects it behaves like with_lock(). See `guide/databases.md`.
 template <class... ConflictErrors, detail::NotAClient KeyFn, class F>

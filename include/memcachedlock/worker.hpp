@@ -60,6 +60,10 @@ struct WorkerOptions {
   std::chrono::milliseconds pause{1'000};
   /// Maximum length of a leadership term, so that another process takes over if the function hangs.
   /// Must be at least `timeout`, or 0 for no limit (default: 0).
+  ///
+  /// The limit applies even to a healthy leader, which is asked to stop once it has led for
+  /// `max_hold` minus `margin`. LockedWorker::status() then reports WorkerState::failing and counts
+  /// a failure, although no warning is logged.
   std::chrono::milliseconds max_hold{0};
   /// Whether to hold the lock on a quorum (two of three servers), so that the leader continues when
   /// one server fails or restarts (default: false). See MajorityLock.
@@ -97,6 +101,10 @@ struct WorkerStatus {
 /// and runs its function in a dedicated thread, while the others wait in the lock's queue. The next
 /// worker takes over immediately if the leader releases the lock, or when the lease expires if the
 /// leader crashes or its function calls `exit()`.
+///
+/// Use at most about 100 candidates per key. Each standby reads the whole queue twice per second,
+/// so idle traffic grows quadratically until the queue is full. A process that starts during the
+/// restart guard can become the leader ahead of the workers that were already waiting.
 ///
 /// When the function returns or throws, the worker releases the lock and rejoins the queue after
 /// WorkerOptions::pause. The function must return promptly after a stop request, which is made
@@ -142,6 +150,9 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   /// Returns whether this worker is the leader: its function is running and its lease is valid.
   [[nodiscard]] bool is_leader() const;
   /// Returns the worker's status, for example for a health check, without contacting memcached.
+  ///
+  /// WorkerState::waiting includes the restart guard, and does not prove that another process
+  /// leads. In WorkerState::failing, the function may still be running.
   [[nodiscard]] WorkerStatus status() const;
   /// Returns the time on this host's clock at which this worker became the leader, or std::nullopt
   /// if it is not the leader.
