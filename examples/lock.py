@@ -47,7 +47,11 @@ def lock(key, *options):
     """Holds the lock on key, and yields its fencing token. The options are those of `run`.
 
     Raises RuntimeError if the lock is not acquired or is lost, or if the thread would wait for
-    itself without a limit.
+    itself without a limit. Pass --wait if pool threads acquire locks on behalf of others, as with
+    asyncio.to_thread().
+
+    Leaving the block waits for any child process that was forked inside it, because the child
+    inherits the pipe. "Locking from other languages" in the man page lists further limitations.
     """
     wanted = _describe(key, options)
     held = vars(_thread).setdefault(str(os.getpid()), [])  # A forked child holds nothing.
