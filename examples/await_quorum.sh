@@ -3,6 +3,9 @@
 # MEMCACHEDLOCK_SERVERS. DNS_SECONDS is how long clients may cache a server's old address (default: 30). Needs jq.
 # Each OPTION, such as --prefix=shop:, is passed to memcachedlock.
 # The script exits with status 2 on a configuration error, and otherwise never gives up.
+# It waits indefinitely while a server's TLS handshakes time out, as they can on an overloaded host.
+# It tolerates a single failed check, so it can approve a server that freezes repeatedly for a
+# second or two.
 set -eu
 dns_seconds=${1:-30}
 case $dns_seconds in *[!0-9]* | 0?*) echo "usage: $0 [DNS_SECONDS [OPTION...]]" >&2 && exit 2 ;; esac

@@ -1,6 +1,11 @@
 // A billing service that keeps working while one of three lock servers is down or restarting.
 // MEMCACHEDLOCK_SERVERS and the TLS variables describe those servers, and variables such as PGHOST
 // name the database.
+//
+// The service limits concurrent calls to a provider. A semaphore cannot use `majority`, so it polls
+// four majority locks with try_lock() instead, without FIFO order. Each miss counts as a wait
+// timeout, so exclude the scopes `provider` and `readiness` from the alert
+// MemcachedlockWaitTimeouts.
 #include <algorithm>
 #include <chrono>
 #include <condition_variable>

@@ -1,5 +1,8 @@
 // Replaces a lock that is built on memcached's `add` command in two rolling deploys. Each version
 // shares a lock with the previous one, so their jobs do not overlap.
+//
+// During the first deploy, the job needs the nodes of both locks. If the old lock is unreachable,
+// first_deploy() returns false as if another host held it, whereas the new lock throws Unavailable.
 #include <libmemcached-1.0/memcached.h>
 
 #include <algorithm>

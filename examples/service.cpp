@@ -134,6 +134,8 @@ class Documents {
 };
 
 /// Returns an HTTP status. The document has changed only if the status is 200.
+/// RestartGuardTimeout is caught first, because it is also a TimedOut. While memcached hangs, a
+/// request that waits behind another one also gets 429.
 int handle(const Documents& documents, int id, const Documents::Change& change,
            const std::stop_token& stop) {
   try {

@@ -1,5 +1,14 @@
 // Prevents a cache stampede: when an entry is missing, one process rebuilds it while the others
 // poll the cache. The locks live on the same memcached as the cache.
+//
+// Faults have these results:
+// - If the rebuild throws or its result cannot be stored, waiters retry it one at a time until
+//   their deadlines.
+// - If the rebuilding process crashes, one waiter takes over when the lease expires. A hung rebuild
+//   keeps the lock until `max_hold`, so waiters may reach their deadlines first.
+// - If the proxy, the entry's node or the lock's node is down or stalls, waiters keep waiting, and
+//   every new caller rebuilds as if there were no lock. Your cache client's timeouts add to their
+//   latency.
 #include <libmemcached-1.0/memcached.h>
 #include <sys/wait.h>
 #include <unistd.h>

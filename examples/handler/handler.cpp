@@ -1,5 +1,6 @@
 // Sends requests to the handler in handler.hpp and prints its responses. Variables such as PGHOST
 // select the database. Use an empty one, because this program creates the table `accounts`.
+// It needs PostgreSQL 13 or later.
 #include "handler.hpp"
 
 #include <atomic>

@@ -1,3 +1,10 @@
+# Keep these settings, or a replacement pod can find the key locked and report success without
+# running the job:
+# - `--wait` is well above `--lease`, so that the replacement outlasts the lease of a crashed pod.
+# - `podReplacementPolicy: Failed` (Kubernetes 1.29 or later) delays the replacement until the old
+#   pod has terminated.
+# - The shell's `trap` turns SIGTERM into a failure, because a job that stops early with status 0
+#   would leave the key locked.
 apiVersion: batch/v1
 kind: CronJob
 metadata: {name: reports}

@@ -18,7 +18,7 @@ metadata: {name: locks}
 spec:
   serviceName: locks
   replicas: 3
-  podManagementPolicy: Parallel  # recreates a pod even while another one is down
+  podManagementPolicy: Parallel  # Keep this: OrderedReady does not recreate a second failed pod.
   selector: {matchLabels: {app: locks}}
   template:
     metadata: {labels: {app: locks}}
@@ -28,7 +28,10 @@ spec:
           image: memcached:1.6
           args: ["-M", "-F", "-m", "64", "-c", "4096", "-o", "idle_timeout=600"]  # for up to 250 processes
           readinessProbe:  # Updates and drains wait until the server counts toward the quorum again.
+            # With TLS, each probe increments memcached's `ssl_handshake_errors`.
             tcpSocket: {port: 11211}
+            # With leases of 60 s, this delay covers 30 s of stale DNS, the client's next poll (a
+            # sixth of the lease), and a restart guard of one lease plus 5 s.
             initialDelaySeconds: 120
           resources:  # pods that stay within their requests are evicted last
             requests: {cpu: 100m, memory: 512Mi}

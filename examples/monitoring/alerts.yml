@@ -5,6 +5,10 @@
 #
 # A single event keeps rate() above zero for its whole window, so a `for` must be longer than that window to ignore a
 # lost packet. The two-minute windows need a scrape interval of at most one minute.
+# If your application locks less than once per minute, lengthen the windows and `for` durations.
+#
+# The alerts for lock loss and different server lists fire on a single event. Alerts that a single
+# lost packet could trigger are delayed by a few minutes.
 groups:
   - name: memcachedlock
     rules:
