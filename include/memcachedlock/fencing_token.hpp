@@ -17,7 +17,9 @@ namespace memcachedlock {
 /// write, as fence() does for PostgreSQL and SQLite. See `guide/fences.md`.
 ///
 /// Holders of a shared lock may have equal tokens, and the tokens of semaphore holders are
-/// unordered. The token {0, 0} means that no lock was held. The technique is described in
+/// unordered. To detect a stale reader, compare its token with the highest token of any writer.
+///
+/// The token {0, 0} means that no lock was held. The technique is described in
 /// Kleppmann, "How to do distributed locking" (2016).
 struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t epoch = 0;     ///< Increases when the server is restarted or flushed.

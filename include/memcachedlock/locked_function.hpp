@@ -29,9 +29,9 @@ namespace memcachedlock {
 /// std::string& page) { return add_hit(page); }`. Wrappers ignore default arguments, so declare
 /// them on the public function that calls the wrapper.
 /// @tparam Result The return type. If `Result` is not a reference, the result is constructed while
-///   the outermost lock is still held, even if the wrapped function returns a reference. If
-///   `Result` is a reference, the caller and try_call() access the referenced object without the
-///   lock.
+///   the outermost lock is still held, even if the wrapped function returns a reference, whereas
+///   a std::function would make that copy without the lock. If `Result` is a reference, the caller
+///   and try_call() access the referenced object without the lock.
 /// @tparam Args The parameter types. Omit the Lease parameter, which the wrapper supplies.
 template <class Result, class... Args>
 class LockedFunction<Result(Args...)> {

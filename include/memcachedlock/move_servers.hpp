@@ -99,7 +99,8 @@ enum class Moved {
 ///
 /// The call blocks for about the longest lease that clients have used (see MoveOptions::wait), or
 /// for ClientOptions::restart_window if all servers appear to have been restarted or flushed. If a
-/// key moves to another server, its minimum lock time (LockOptions::at_least) ends early.
+/// key moves to another server, its minimum lock time (LockOptions::at_least) is honored only until
+/// its lease expires.
 ///
 /// It is safe to interrupt the change at any time, even with `kill -9`. Repeat the call to resume
 /// it. Until the last step, you can roll it back by passing the old list as `to`. See
