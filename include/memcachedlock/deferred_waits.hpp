@@ -13,7 +13,8 @@ namespace memcachedlock {
 /// locks or rows.
 ///
 /// run_transaction() does this for you. In your own retry loop, construct a DeferredWaits before
-/// the first attempt, and call wait() after each abort.
+/// the first attempt, and call wait() after each abort. If a framework owns the loop, call wait()
+/// at the start of each attempt, before the first SQL statement.
 ///
 /// The object affects calls with Transaction::outside on the thread that constructed it. In each
 /// attempt, only the call that takes the first lock may wait. If a later call finds its lock held

@@ -88,12 +88,15 @@ inline namespace function_objects {  // avoids a name clash with the friends of 
 /// `store` is a `pqxx::transaction_base&` (include postgres.hpp) or a `sqlite3*` (include
 /// sqlite.hpp). Several processes may call the function concurrently. The table is named
 /// `memcachedlock_fence`. It stores the unprintable bytes of a key as `\xHH`, and a long key as its
-/// digest.
+/// digest. The table keeps two rows per key, and four to six per majority key. Delete them with
+/// reset_fence() only when no earlier holder can still write.
 ///
 /// In PostgreSQL, the call needs the `CREATE` privilege only if the connection does not find the
 /// table. Without FenceOptions::schema, the table is created in the first schema of the
 /// `search_path`, which may be the role's own schema. If you set no schema and another schema
 /// already has a fence table, PostgreSQL sends a warning when it creates the new table.
+/// fence() needs the `SELECT`, `INSERT` and `UPDATE` privileges, and reset_fence() needs `SELECT`
+/// and `DELETE`.
 ///
 /// In SQLite, call it outside a transaction. If the database file is locked, the call waits for up
 /// to 10 s and then throws SqliteConflict.

@@ -218,7 +218,9 @@ class MEMCACHEDLOCK_EXPORT Observer {
 ///
 /// Installing an observer disables the default warnings on standard error. Use this class to keep
 /// them, or to send them to your own logger. Frequent warnings are rate-limited, as they are for a
-/// client without an observer. Thread-safe.
+/// client without an observer. Each kind is limited to five distinct lines per minute, and
+/// `ignored_option` is logged only once. A recovery resets the limit for outage warnings.
+/// Thread-safe.
 class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
  public:
   /// A function that receives each warning as one line without a trailing newline. It may be called

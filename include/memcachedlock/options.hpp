@@ -155,6 +155,9 @@ struct LockOptions {
   /// tokens are unordered. All users of a key must use the same value, or the acquisition throws
   /// SlotsDiffer. The exception is an ordinary exclusive lock (`slots` = 1), which may share its
   /// key with a semaphore of any size and then takes all of the semaphore's slots.
+  ///
+  /// No call acquires several slots of one key, and two callers that acquire them one by one can
+  /// block each other.
   int slots = 1;
   /// Minimum lock time, from 0 to 30 days minus 2 s (default: 0).
   ///

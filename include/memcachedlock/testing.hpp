@@ -27,7 +27,8 @@ class MEMCACHEDLOCK_EXPORT Server {
  public:
   /// Starts the server, which grants locks immediately, without a restart pause or restart guard.
   ///
-  /// Its fencing tokens are higher than those issued by previously used servers.
+  /// Its fencing tokens are higher than those issued by previously used servers, so tests that
+  /// share a fenced database must run sequentially.
   /// @throws std::system_error if the directory, socket or thread cannot be created.
   Server();
   /// Stops the server and removes its socket. In a forked child, it leaves the server running.

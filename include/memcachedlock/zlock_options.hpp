@@ -35,6 +35,12 @@ struct ZLockOptions {
   OwnerId owner = OwnerId::this_thread();
   /// What an acquisition does when memcached is unavailable (default: continue unlocked).
   ///
+  /// If a server hangs, only the first fail-open calls wait for it, normally for one
+  /// ClientOptions::operation_timeout and rarely for two or three. A circuit breaker then opens,
+  /// and later calls run unlocked immediately. The breaker also opens when a server refuses
+  /// connections or rejects the client, for example because of a certificate or authentication
+  /// error. Locking normally resumes when a background probe succeeds.
+  ///
   /// While calls run unlocked, each process still serializes its own calls per key, which take
   /// turns (see `guide/edge-cases.md`):
   /// - Calls keep their FIFO order across the outage, with the exceptions that "A waiter can lose
