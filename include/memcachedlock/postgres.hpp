@@ -4,11 +4,12 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include "memcachedlock/detail/stores/postgres.hpp"
+
 #include <pqxx/pqxx>
 #include <string>
 
 #include "memcachedlock/detail/stores/fence_table.hpp"
-#include "memcachedlock/detail/stores/postgres.hpp"
 #include "memcachedlock/detail/stores/postgres_fence.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fence_options.hpp"
