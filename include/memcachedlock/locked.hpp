@@ -28,8 +28,9 @@ class LockedFunction;
 /// concurrently if the wrapped function is thread-safe. Copies share the client. To store one as a
 /// class member, use LockedFunction.
 ///
-/// try_call(), deadlines and stop tokens apply only to the outermost wrapper, so `with_lock("a",
-/// with_lock("b", f))` still waits for `"b"`. To limit both waits, lock both keys in one wrapper.
+/// try_call(), deadlines and stop tokens apply only to the outermost wrapper, so
+/// `with_lock("a", with_lock("b", f))` still waits for `"b"`. To limit both waits, lock both keys
+/// in one wrapper.
 template <class Runner, class KeyFn, class F>
 class MEMCACHEDLOCK_WARN_UNUSED Locked {
  public:

@@ -25,9 +25,9 @@ namespace memcachedlock {
 /// Locked does. The wrapped function must be copyable. Several threads may call the object
 /// concurrently if the wrapped function is thread-safe.
 ///
-/// If a member function is overloaded or a template, wrap a lambda such as `[this](const
-/// std::string& page) { return add_hit(page); }`. Wrappers ignore default arguments, so declare
-/// them on the public function that calls the wrapper.
+/// If a member function is overloaded or a template, wrap a lambda such as
+/// `[this](const std::string& page) { return add_hit(page); }`. Wrappers ignore default arguments,
+/// so declare them on the public function that calls the wrapper.
 /// @tparam Result The return type. If `Result` is not a reference, the result is constructed while
 ///   the outermost lock is still held, even if the wrapped function returns a reference, whereas
 ///   a std::function would make that copy without the lock. If `Result` is a reference, the caller
