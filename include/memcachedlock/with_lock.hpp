@@ -157,7 +157,7 @@ template <class KeyFn, class F>
 ///
 /// A retry needs the original arguments. Every attempt except the last therefore receives a copy of
 /// any argument that the function could move from. If such an argument cannot be copied, the call
-/// is not retried and logs a warning. A call without a key is not retried either.
+/// is not retried, and a conflict causes a warning. A call without a key is not retried either.
 ///
 /// A move-only argument, or a container of such elements, prevents retries. So does a derived
 /// object that is passed as an rvalue of its polymorphic base class, because a copy would slice it.
