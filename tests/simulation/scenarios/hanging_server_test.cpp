@@ -197,8 +197,8 @@ class ExitAfterSkippedReleases : public HangingServer {
   };
 
   /// Returns the time from the start of the stall to the end of the process.
-  sim::Time time_to_exit(
-      Workload workload, const std::function<void()>& before_exit = [] {}) {
+  sim::Time time_to_exit(Workload workload,
+                         const std::function<void(const mcl::MemcachedClient&)>& before_exit = {}) {
     sim::Time stalled_at{};
     sim::Process([&] {
       const mcl::MemcachedClient own = new_client();
@@ -217,7 +217,7 @@ class ExitAfterSkippedReleases : public HangingServer {
           threads.emplace_back([&of_thread] { of_thread.clear(); });
       }
       EXPECT_LT(sim::now() - stalled_at, 1'200ms);
-      before_exit();
+      if (before_exit) before_exit(own);
     }).join();
     return sim::now() - stalled_at;
   }
@@ -236,6 +236,14 @@ TEST_F(ExitAfterSkippedReleases, FreesAllKeysIfTheStallEndsWithinTheSavedTime) {
   EXPECT_TRUE(mcl::LockSet(client, keys).try_lock());
 }
 
+TEST_F(ExitAfterSkippedReleases, DoesNotWaitForTheCleanupOfAFailedAcquire) {
+  stall = 2'500ms;
+  const auto fail_to_acquire = [&](const mcl::MemcachedClient& own) {
+    EXPECT_THROW((void)mcl::Lock(own, bad).try_lock(), mcl::Unavailable);
+  };
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, fail_to_acquire), stall, stall + 400ms));
+}
+
 TEST_F(ExitAfterSkippedReleases, WaitsOneTimeoutPerSetOfOneThread) {
   EXPECT_TRUE(sim::is_within(time_to_exit({.threads = 4, .sets_per_thread = 5}), 5s, 6'700ms));
 }
@@ -245,11 +253,13 @@ TEST_F(ExitAfterSkippedReleases, WaitsAtMostAMinute) {
 }
 
 TEST_F(ExitAfterSkippedReleases, DoesNotWaitOnceTheSavedTimeHasPassed) {
-  EXPECT_TRUE(sim::is_within(time_to_exit({}, [] { sim::sleep(10s); }), 11s, 12'500ms));
+  const auto linger = [](const mcl::MemcachedClient&) { sim::sleep(10s); };
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, linger), 11s, 12'500ms));
 }
 
 TEST_F(ExitAfterSkippedReleases, DoesNotWaitForAServerThatRefusesConnections) {
-  EXPECT_TRUE(sim::is_within(time_to_exit({}, [&] { servers[0].stop(); }), 1s, 2'500ms));
+  const auto kill_server = [&](const mcl::MemcachedClient&) { servers[0].stop(); };
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, kill_server), 1s, 2'500ms));
 }
 
 TEST_F(HangingServer, IsStillAskedByOtherLocks) {

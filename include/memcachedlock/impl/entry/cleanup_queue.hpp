@@ -47,8 +47,6 @@ void reserve_cleanup_memory();
 /// Whether schedule_removal() would succeed, which needs room for one more pending removal and a
 /// running background thread. Starts that thread if necessary.
 bool can_schedule_removal(Server& server) noexcept;
-/// Whether any removal is pending in this process.
-bool has_pending_removals() noexcept;
 /// Whether so many removals are pending that those of doubtful use should be left out.
 bool has_removal_backlog() noexcept;
 /// Whether unlock() may release `count` locks without waiting for the responses, and let a

@@ -25,9 +25,10 @@ void delay_exit_for_removals(const RoutedLock& lock) noexcept try {
   end_of_saved_time =
       std::max(end_of_saved_time, Clock::now()) + lock->cluster->options().operation_timeout;
 
-  // The task keeps the client alive through `lock`, so that only the exit stops it.
+  // `lock` also keeps the client alive, so that only the exit stops the task.
   const auto is_done = [lock, until = end_of_saved_time](bool is_within_exit_deadline) {
-    return !is_within_exit_deadline || Clock::now() >= until || !has_pending_removals();
+    return !is_within_exit_deadline || Clock::now() >= until ||
+           lock.server().health().unreleased_entry_count == 0;
   };
   std::make_shared<RetryTask>(lock.server().address(), is_done)
       ->schedule_on(lock.server().acquire_scheduler());

@@ -42,6 +42,9 @@ class ServerHealth {
   /// Counts the fail-open calls that ran without their lock. The count is reset when a later
   /// successful acquire on this server is reported.
   std::atomic<std::size_t> unlocked_call_count{0};
+  /// Counts the entries that are known to be stored on this server, and that wait for their removal
+  /// in the background.
+  std::atomic<std::size_t> unreleased_entry_count{0};
 
  private:
   std::shared_ptr<const SharedFailure> shared_failure_ MCL_GUARDED_BY(atfork_mutex);
