@@ -1,5 +1,6 @@
 // An order locks all its products on a majority of three servers, and is fenced in PostgreSQL.
-// Variables such as PGHOST name the database.
+// Variables such as PGHOST name the database. To run several processes, pass your own servers to
+// make_client(), and create `products` as an ordinary table.
 #include <chrono>
 #include <cstdio>
 #include <map>
