@@ -194,11 +194,12 @@ class ExitAfterSkippedReleases : public HangingServer {
   struct Workload {
     int threads = 1;
     int sets_per_thread = 8;
+    bool begins_with_failed_acquire = false;
   };
 
   /// Returns the time from the start of the stall to the end of the process.
-  sim::Time time_to_exit(Workload workload,
-                         const std::function<void(const mcl::MemcachedClient&)>& before_exit = {}) {
+  sim::Time time_to_exit(
+      Workload workload, const std::function<void()>& before_exit = [] {}) {
     sim::Time stalled_at{};
     sim::Process([&] {
       const mcl::MemcachedClient own = new_client();
@@ -210,14 +211,18 @@ class ExitAfterSkippedReleases : public HangingServer {
       sim::sleep(400ms);
       servers[0].pause(stall);
       stalled_at = sim::now();
+      if (workload.begins_with_failed_acquire) {
+        EXPECT_THROW((void)mcl::Lock(own, bad).try_lock(), mcl::Unavailable);
+      }
+      const sim::Time destruction_began_at = sim::now();
       {
         std::vector<std::jthread> threads;
         threads.reserve(sets.size());
         for (std::vector<mcl::LockSet>& of_thread : sets)
           threads.emplace_back([&of_thread] { of_thread.clear(); });
       }
-      EXPECT_LT(sim::now() - stalled_at, 1'200ms);
-      if (before_exit) before_exit(own);
+      EXPECT_LT(sim::now() - destruction_began_at, 1'200ms);
+      before_exit();
     }).join();
     return sim::now() - stalled_at;
   }
@@ -237,11 +242,11 @@ TEST_F(ExitAfterSkippedReleases, FreesAllKeysIfTheStallEndsWithinTheSavedTime) {
 }
 
 TEST_F(ExitAfterSkippedReleases, DoesNotWaitForTheCleanupOfAFailedAcquire) {
-  stall = 2'500ms;
-  const auto fail_to_acquire = [&](const mcl::MemcachedClient& own) {
-    EXPECT_THROW((void)mcl::Lock(own, bad).try_lock(), mcl::Unavailable);
-  };
-  EXPECT_TRUE(sim::is_within(time_to_exit({}, fail_to_acquire), stall, stall + 400ms));
+  mcl::Lock holder(client, bad, long_lease);  // The acquire never stores its entry.
+  holder.lock();
+  stall = 3'500ms;
+  EXPECT_TRUE(
+      sim::is_within(time_to_exit({.begins_with_failed_acquire = true}), stall, stall + 400ms));
 }
 
 TEST_F(ExitAfterSkippedReleases, WaitsOneTimeoutPerSetOfOneThread) {
@@ -253,13 +258,11 @@ TEST_F(ExitAfterSkippedReleases, WaitsAtMostAMinute) {
 }
 
 TEST_F(ExitAfterSkippedReleases, DoesNotWaitOnceTheSavedTimeHasPassed) {
-  const auto linger = [](const mcl::MemcachedClient&) { sim::sleep(10s); };
-  EXPECT_TRUE(sim::is_within(time_to_exit({}, linger), 11s, 12'500ms));
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, [] { sim::sleep(10s); }), 11s, 12'500ms));
 }
 
 TEST_F(ExitAfterSkippedReleases, DoesNotWaitForAServerThatRefusesConnections) {
-  const auto kill_server = [&](const mcl::MemcachedClient&) { servers[0].stop(); };
-  EXPECT_TRUE(sim::is_within(time_to_exit({}, kill_server), 1s, 2'500ms));
+  EXPECT_TRUE(sim::is_within(time_to_exit({}, [&] { servers[0].stop(); }), 1s, 2'500ms));
 }
 
 TEST_F(HangingServer, IsStillAskedByOtherLocks) {
