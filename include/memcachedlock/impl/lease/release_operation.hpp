@@ -19,9 +19,6 @@ class ReleaseOperation final : public ServerBatches<ReleaseCall> {
   void abandon() noexcept;
 
  private:
-  [[nodiscard]] const FailFastScope* scope_for_batches() const noexcept override {
-    return options_.may_skip_batches ? FailFastScope::current() : nullptr;
-  }
   void send(std::span<ReleaseCall> batch) noexcept override;
 
   ReleaseOptions options_;

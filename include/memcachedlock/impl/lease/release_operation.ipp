@@ -1,8 +1,6 @@
 #include "release_operation.hpp"
 
-#include <algorithm>
 #include <cassert>
-#include <memory>
 #include <new>
 #include <utility>
 
@@ -10,30 +8,11 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "min_lock_time.hpp"
-#include "retry_task.hpp"
 #include "set_release.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
-
-/// A set whose release fails fast would leave all its keys locked if the process exited during a
-/// short stall. The exit therefore waits for the background removals, at most until the calling
-/// thread would have finished if each of its skipped releases had waited for a timeout.
-void delay_exit_for_removals(const RoutedLock& lock) noexcept try {
-  thread_local constinit Clock::time_point end_of_saved_time{};
-  end_of_saved_time =
-      std::max(end_of_saved_time, Clock::now()) + lock->cluster->options().operation_timeout;
-
-  // `lock` also keeps the client alive, so that only the exit stops the task.
-  const auto is_done = [lock, until = end_of_saved_time](bool is_within_exit_deadline) {
-    return !is_within_exit_deadline || Clock::now() >= until ||
-           lock.server().health().unreleased_entry_count == 0;
-  };
-  std::make_shared<RetryTask>(lock.server().address(), is_done)
-      ->schedule_on(lock.server().acquire_scheduler());
-} catch (const std::exception&) {  // Without a thread or memory, the exit does not wait.
-}
 
 /// Releases replicas at one server.
 void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept {
@@ -42,11 +21,9 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
 
   // unlock() may return without waiting for the server's response only if a background thread can
   // verify the removal later.
-  Server& server = calls.front().replica->routed_lock().server();
+  const Server& server = calls.front().replica->routed_lock().server();
   if (options.await == Await::if_contended && !may_defer_release_check(server, calls.size()))
     options.await = Await::always;
-
-  const bool is_set_skipped = calls.size() > 1 && server.health().fails_fast();
 
   for (ReleaseCall& call : calls) call.replica->end_lease_locally(call, options);
 
@@ -60,7 +37,6 @@ void release_replicas(std::span<ReleaseCall> calls, ReleaseOptions options) noex
     call.replica->conclude_release(call);
   }
   retry_failed_reservations(calls);
-  if (is_set_skipped) delay_exit_for_removals(calls.front().replica->routed_lock());
 }
 
 /// Calls release_replicas() in a background thread of the server. Returns false if that thread

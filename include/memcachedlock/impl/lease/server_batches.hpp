@@ -43,14 +43,13 @@ class ServerBatches {
   /// slow server does not delay the others.
   void run() noexcept {
     const NoCancellation no_cancellation;
-    const FailFastScope* const caller_scope = scope_for_batches();
     while (!unsent_calls_.empty()) {
       const auto has_next_batch_of_stage = [this, stage = stage_of(unsent_calls_.front())] {
         return !unsent_calls_.empty() && stage_of(unsent_calls_.front()) == stage;
       };
       const auto first_batch_of_stage = take_batch();
       if (!has_next_batch_of_stage()) {
-        send_batch(first_batch_of_stage, caller_scope);
+        send_batch(first_batch_of_stage);
         continue;
       }
       const auto calls_after_first_batch = unsent_calls_;
@@ -58,10 +57,10 @@ class ServerBatches {
         std::vector batches{first_batch_of_stage};
         while (has_next_batch_of_stage()) batches.push_back(take_batch());
         in_parallel_on_pools(batches, scheduler_of,
-                             [&](std::span<Call> batch) { send_batch(batch, caller_scope); });
+                             [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
         unsent_calls_ = calls_after_first_batch;
-        send_batch(first_batch_of_stage, caller_scope);
+        send_batch(first_batch_of_stage);
       }
     }
   }
@@ -71,7 +70,7 @@ class ServerBatches {
   /// if all have been sent.
   [[nodiscard]] Server* step(const Server& current_server) noexcept {
     if (!unsent_calls_.empty() && &server_of(unsent_calls_.front()) == &current_server)
-      send_batch(take_batch(), scope_for_batches());
+      send_batch(take_batch());
     return unsent_calls_.empty() ? nullptr : &server_of(unsent_calls_.front());
   }
 
@@ -110,10 +109,6 @@ class ServerBatches {
     });
   }
 
-  /// Returns the scope whose time the batches use, or null if each begins a scope of its own.
-  [[nodiscard]] virtual const FailFastScope* scope_for_batches() const noexcept {
-    return FailFastScope::current();
-  }
   /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;
 
@@ -181,17 +176,15 @@ class ServerBatches {
     return batch;
   }
 
-  /// `caller_scope` is null, or belongs to the thread that runs the operation, which may be waiting
-  /// for this one.
-  void send_batch(std::span<Call> batch, const FailFastScope* caller_scope) noexcept {
+  void send_batch(std::span<Call> batch) noexcept {
     // If an observer callback has called fork(), the child process must not touch its parent's
     // leases.
     if (batch.front().replica->is_inherited()) return;
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
-    // The caller's scope extends that to the timeouts of its earlier operations.
+    // The scope hides the caller's, because a set that gave up without a request would leave all
+    // its keys to the background removals. Those are limited in number, and end with the process.
     std::optional<FailFastScope> scope;
-    if (caller_scope != nullptr || batch.size() > 1)
-      scope.emplace(caller_scope != nullptr ? caller_scope->time() : Clock::now());
+    if (batch.size() > 1) scope.emplace(Clock::now());
     const ProbingScope breaker_scope(batch.front().replica->spec().cluster,
                                      caller_of(batch.front()));
     send(batch);

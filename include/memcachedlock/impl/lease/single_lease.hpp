@@ -29,8 +29,6 @@ struct ReleaseOptions {
   bool honor_at_least = true;
   /// Warn if the lease was lost. Set when the application does not receive the outcome.
   bool warn_of_loss = false;
-  /// Whether a batch of several keys may fail fast because of a timeout before the release.
-  bool may_skip_batches = true;
 };
 
 /// How an extension or a release treats a replica's server. Calls are sent in this order.

@@ -22,7 +22,6 @@
 #include "../acquire/provisional_leases.hpp"
 #include "../acquire/thread_driver.hpp"
 #include "../lease/extension.hpp"
-#include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
 #include "check_options.hpp"
@@ -205,26 +204,18 @@ DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode
 
 /// The FailFastScope makes a release fail at once if its server has failed to respond within the
 /// last second. If several lock objects are destroyed in a row while the server is unresponsive,
-/// only the first one therefore waits for the network timeout. A set that gives up without a
-/// request leaves many keys locked if the process exits next, so it does so only after another
-/// destructor of this thread has waited in vain, and not after the timeout of any other call.
-/// After the exit handler has run, no background thread could send such a release.
+/// only the first one therefore waits for the network timeout. Several keys at one server always
+/// try their release (see ServerBatches::send_batch()).
 void LockCore::release_all() noexcept {
-  thread_local constinit Clock::time_point last_failure_at{};
   holds_.clear_thread_ownership();
   while (const auto detached_hold = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
     const ErrnoSaver errno_saver;
     const NoCancellation no_cancellation;
-    const auto began = Clock::now();
-    const FailFastScope scope(began - std::chrono::seconds(1));
-    const Release outcome = detail::release(
+    const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
+    (void)detail::release(
         detached_hold->leases,
         {.await = detached_hold->was_acquired_async ? Await::never : Await::if_contended,
-         .warn_of_loss = true,
-         .may_skip_batches = last_failure_at > scope.time() && !Scheduler::are_stopped_for_exit()});
-    if (outcome != Release::released &&
-        routed_lock().server().sender().is_slow_failure(Clock::now() - began))
-      last_failure_at = Clock::now();
+         .warn_of_loss = true});
   }
 }
 

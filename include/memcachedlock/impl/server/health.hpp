@@ -19,10 +19,8 @@ class ServerHealth {
   /// the failed one throw it immediately instead of waiting as long. Does nothing unless this
   /// thread is in a FailFastScope, which marks its requests as queued.
   void share_failure(const Error& error);
-  /// Whether this thread's request was already queued (its FailFastScope had begun) when
-  /// share_failure() recorded an error.
-  [[nodiscard]] bool fails_fast() const noexcept;
-  /// Throws that error if fails_fast().
+  /// Throws the error from share_failure() if this thread's request was already queued (its
+  /// FailFastScope had begun) when that error was recorded.
   void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
@@ -42,9 +40,6 @@ class ServerHealth {
   /// Counts the fail-open calls that ran without their lock. The count is reset when a later
   /// successful acquire on this server is reported.
   std::atomic<std::size_t> unlocked_call_count{0};
-  /// Counts the entries that are known to be stored on this server, and that wait for their removal
-  /// in the background.
-  std::atomic<std::size_t> unreleased_entry_count{0};
 
  private:
   std::shared_ptr<const SharedFailure> shared_failure_ MCL_GUARDED_BY(atfork_mutex);

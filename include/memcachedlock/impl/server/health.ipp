@@ -14,13 +14,10 @@ void ServerHealth::share_failure(const Error& error) {
   shared_failure_at_.store(Clock::now());
 }
 
-bool ServerHealth::fails_fast() const noexcept {
-  const FailFastScope* const scope = FailFastScope::current();
-  return scope != nullptr && shared_failure_at_.load() > scope->time();
-}
-
 void ServerHealth::throw_if_shared_failure(std::string_view key) const {
-  if (!fails_fast()) return;
+  const FailFastScope* const scope = FailFastScope::current();
+  if (scope == nullptr) return;
+  if (shared_failure_at_.load() <= scope->time()) return;
   std::shared_ptr<const SharedFailure> failure;
   {
     const MutexLock lock(atfork_mutex);
