@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
+#include <future>
 #include <set>
 #include <string>
 
@@ -27,8 +28,8 @@ std::set<std::string> thread_names() {
 
 TEST(ThreadNames, ShowWhichThreadsBelongToTheLibrary) {
   std::set<std::string> expected = thread_names();
-  expected.insert({"mcl-test-server", "mcl-worker", "mcl-lease", "mcl-renewing", "mcl-watching",
-                   "mcl-watchdog", "mcl-callbacks"});
+  expected.insert({"mcl-test-server", "mcl-lease", "mcl-renewing", "mcl-watching", "mcl-watchdog",
+                   "mcl-callbacks"});
 
   const mcl::testing::Server server;
   const mcl::LockedWorker worker(mcl::MemcachedClient(server.address()), "leader",
@@ -41,6 +42,23 @@ TEST(ThreadNames, ShowWhichThreadsBelongToTheLibrary) {
     seen.merge(thread_names());
     return std::ranges::includes(seen, expected);
   })) << testing::PrintToString(seen);
+}
+
+// A child process or a thread that the function starts inherits this name.
+TEST(ThreadNames, LeaveTheWorkerFunctionUnderTheNameOfTheApplication) {
+  const auto own_name = [] {
+    std::string name;
+    std::ifstream("/proc/thread-self/comm") >> name;
+    return name;
+  };
+  std::promise<std::string> name_in_worker;
+  const mcl::testing::Server server;
+  const mcl::LockedWorker worker(mcl::MemcachedClient(server.address()), "leader",
+                                 [&](const mcl::Lease& /*lease*/, const std::stop_token& stop) {
+                                   name_in_worker.set_value(own_name());
+                                   (void)eventually([&] { return stop.stop_requested(); });
+                                 });
+  EXPECT_EQ(name_in_worker.get_future().get(), own_name());
 }
 
 }  // namespace

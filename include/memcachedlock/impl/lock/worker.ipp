@@ -73,12 +73,11 @@ class LockedWorker::State {
         lock_(client, key, make_lock_options(options)),
         spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
 
-  /// Starts the worker thread, which keeps the state alive until it exits.
+  /// Starts the worker thread, which keeps the state alive until it exits. The thread gets no name,
+  /// because the application's threads and child processes would inherit it.
   static void start(const std::shared_ptr<State>& state) {
-    state->thread_ = std::jthread([state](const std::stop_token& worker_stop_token) {
-      detail::name_this_thread("mcl-worker");
-      state->run(worker_stop_token);
-    });
+    state->thread_ = std::jthread(
+        [state](const std::stop_token& worker_stop_token) { state->run(worker_stop_token); });
   }
 
   void stop_thread() {
