@@ -6,7 +6,7 @@ tool=("$1" --request-timeout 20s)
 
 # The job is the operator here, and its parent is the holder.
 if [ "${2:-}" = as-job ]; then
-  holder=$(hostname):$PPID
+  holder=$(uname -n | LC_ALL=C tr -c '"-.0-?A-~\n' '?'):$PPID  # The tool replaces unusual characters.
   [ "$("${tool[@]}" list --holder "$holder" --names)" = job ]
   report=$("${tool[@]}" --json break --holder "$holder" --yes)
   grep -q '"complete": true' <<<"$report"
