@@ -204,8 +204,8 @@ DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode release_mode
 
 /// The FailFastScope makes a release fail at once if its server has failed to respond within the
 /// last second. If several lock objects are destroyed in a row while the server is unresponsive,
-/// only the first one therefore waits for the network timeout. Several keys at one server always
-/// try their release (see ServerBatches::send_batch()).
+/// only the first one therefore waits for the network timeout. A batch of several keys ignores this
+/// scope (see ServerBatches::send_batch()).
 void LockCore::release_all() noexcept {
   holds_.clear_thread_ownership();
   while (const auto detached_hold = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
