@@ -77,7 +77,7 @@ class EveryRound : public testing::TestWithParam<Rank> {
   }
 
   void end_in_every_way(const Course& course) {
-    using enum Outcome;
+    using enum MajorityRound::Outcome;
     for (const Outcome outcome : {granted, held_by_other, guarded, unavailable})
       end_attempt(course, outcome);
   }
