@@ -153,7 +153,7 @@ void add_for_each_server(std::vector<Fault>& all, const std::string& name, Effec
 }
 
 std::vector<Fault> make_faults() {
-  using enum Effect;
+  using enum Fault::Effect;
   std::vector<Fault> all;
   const auto add = [&](const std::string& name, Effect effect, Faults part_of, auto inject) {
     add_for_each_server(all, name, effect, part_of,
