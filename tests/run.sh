@@ -77,7 +77,7 @@ stage_torture() {
 # The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.
 stage_prebuild_sanitizers() {
   build tsan lock_test
-  build asan lock_test
+  build asan "lock_test memcachedlock_cli"  # No other stage of --ci compiles the tool with clang.
 }
 stage_sanitizers() {
   stage_prebuild_sanitizers

@@ -6,6 +6,7 @@
 #include <charconv>
 #include <chrono>
 #include <iterator>
+#include <set>
 #include <tuple>
 
 #include "cli/show.hpp"
@@ -48,8 +49,9 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
     return std::tuple<const std::string&, const std::string&, bool>(lock.key, lock.item,
                                                                     !is_held(lock));
   });
-  const auto duplicates = std::ranges::unique(listing.locks, {}, &LockStatus::item);
-  listing.locks.erase(duplicates.begin(), duplicates.end());
+  std::set<std::string> seen_items;
+  std::erase_if(listing.locks,
+                [&](const LockStatus& lock) { return !seen_items.insert(lock.item).second; });
 
   // A majority lock is listed with whoever has its first replica. That can be a waiter, whereas
   // inspect() finds the process that has a quorum.
