@@ -6,6 +6,7 @@
 #include <array>
 #include <atomic>
 #include <csignal>
+#include <deque>
 #include <fstream>
 #include <map>
 #include <string>
@@ -50,6 +51,13 @@ class MajorityHolder : public Cli {
  protected:
   MajorityHolder() {
     for (const LocalServer* const one : {&server, &second, &third}) skip_restart_guard(*one, all);
+  }
+
+  /// Counts the reads of reserving_holders(), plus any that background threads send meanwhile.
+  [[nodiscard]] long count_reads_at_second(const mcl::LockStatus& status) const {
+    const long reads_before = second.counted({"cmd_get"});
+    EXPECT_TRUE(mcl::reserving_holders(client, status).empty());
+    return second.counted({"cmd_get"}) - reads_before;
   }
 
   LocalServer second;
@@ -287,6 +295,26 @@ TEST_F(MajorityHolder, RecognizesAReservationThatLacksTheFirstReplica) {
   const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
   EXPECT_NE(status.server, server.address());
   EXPECT_EQ(mcl::reserving_holders(client, status), status.holders);
+}
+
+TEST_F(MajorityHolder, ReadsAnotherReplicaOnceHoweverManyEntriesALockHas) {
+  std::deque<mcl::MajorityLock> readers;
+  for (int index = 0; index < 10; ++index) {
+    readers.emplace_back(client, key, mcl::LockOptions{.timeout = 1h, .mode = mcl::Mode::shared})
+        .lock();
+  }
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  ASSERT_EQ(status.holders.size(), readers.size());
+
+  EXPECT_TRUE(eventually([&] { return count_reads_at_second(status) == 1; }));
+}
+
+TEST_F(MajorityHolder, ReadsNoOtherServerForAPlainLock) {
+  mcl::Lock lock(client, key, {.timeout = 1h});
+  lock.lock();
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+
+  EXPECT_TRUE(eventually([&] { return count_reads_at_second(status) == 0; }));
 }
 
 TEST_F(HolderOption, LooksForReservationsWhileAServerRejectsCommands) {

@@ -338,21 +338,21 @@ void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector
   // A failed server lists nothing.
 }
 
-/// Returns whether a majority holder has reserved a replica, which another server may have missed.
-bool has_reserved_replica(const MemcachedClient& client, const Key& key,
-                          const detail::Entry& holder) {
-  const auto is_reservation = [&](const detail::Entry& entry) {
-    return entry.reserved && holder_label(entry) == holder_label(holder);
-  };
-  return std::ranges::any_of(replicas_of(client, key), [&](const Key& replica) {
+/// Returns holder_label() of every holder that has reserved a replica of a majority lock.
+std::set<std::string> labels_of_reservations(const MemcachedClient& client, const Key& key) {
+  std::set<std::string> labels;
+  for (const Key& replica : replicas_of(client, key)) {
     detail::Server& server = detail::Cluster::of(client).server_of(replica);
     try {
       const auto record = detail::parse_record(server.records().read_lock(replica).lock);
-      return record && std::ranges::any_of(record->entries, is_reservation);
-    } catch (const Error&) {  // The other servers can still be read.
-      return false;
+      if (!record) continue;
+      for (const detail::Entry& entry : record->entries)
+        if (entry.reserved) labels.insert(holder_label(entry));
+    } catch (const Error&) {
+      // The other servers can still be read.
     }
-  });
+  }
+  return labels;
 }
 
 Key key_of(const MemcachedClient& client, const LockStatus& status) {
@@ -427,17 +427,24 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
                                            const LockStatus& status) {
   const Key key = key_of(client, status);
   detail::Server& server = detail::Cluster::of(client).server_at(parse_servers(status.server)[0]);
-  std::vector<Participant> holders;
+
   // The server may have any replica of a majority lock.
+  std::vector<detail::Entry> entries;
   for (const detail::Snapshot& snapshot :
        server.records().read_all(replicas_of(client, key), detail::no_limit)) {
-    const auto record = detail::parse_record(snapshot.lock);
-    if (!record) continue;
-    for (const detail::Entry& entry : record->entries) {
-      if (entry.reserved ||
-          (entry.belongs_to_majority_lock() && has_reserved_replica(client, key, entry)))
-        holders.push_back(participant_of(entry));
-    }
+    if (const auto record = detail::parse_record(snapshot.lock))
+      entries.insert(entries.end(), record->entries.begin(), record->entries.end());
+  }
+
+  // This server may have missed a reservation that another replica shows.
+  std::set<std::string> reserved_labels;
+  if (std::ranges::any_of(entries, &detail::Entry::belongs_to_majority_lock))
+    reserved_labels = labels_of_reservations(client, key);
+
+  std::vector<Participant> holders;
+  for (const detail::Entry& entry : entries) {
+    if (entry.reserved || reserved_labels.contains(holder_label(entry)))
+      holders.push_back(participant_of(entry));
   }
   return holders;
 }
