@@ -1,4 +1,5 @@
 // `list --holder` and `break --holder`: all locks of one process.
+#include <fmt/format.h>
 #include <gtest/gtest.h>
 #include <unistd.h>
 
@@ -6,7 +7,6 @@
 #include <array>
 #include <atomic>
 #include <csignal>
-#include <deque>
 #include <fstream>
 #include <map>
 #include <string>
@@ -53,10 +53,22 @@ class MajorityHolder : public Cli {
     for (const LocalServer* const one : {&server, &second, &third}) skip_restart_guard(*one, all);
   }
 
+  /// Writes the first replica directly, because real readers would avoid a server that lags.
+  [[nodiscard]] mcl::LockStatus store_ten_readers(bool are_reserved) const {
+    const long end = server.counted({"time"}) + 3600;
+    std::string record = fmt::format("mcl2 {}", end);
+    for (int index = 0; index < 10; ++index) {
+      record += fmt::format(" +reader.{}:s:3600000:{}:0:1:-:-@elsewhere:1:1!", index, end);
+      if (are_reserved) record += fmt::format(" %reader.{}:0:{}", index, end);
+    }
+    (void)server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", key, record.size(), record));
+    return mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  }
+
   /// Counts the reads of reserving_holders(), plus any that background threads send meanwhile.
   [[nodiscard]] long count_reads_at_second(const mcl::LockStatus& status) const {
     const long reads_before = second.counted({"cmd_get"});
-    EXPECT_TRUE(mcl::reserving_holders(client, status).empty());
+    (void)mcl::reserving_holders(client, status);
     return second.counted({"cmd_get"}) - reads_before;
   }
 
@@ -298,15 +310,18 @@ TEST_F(MajorityHolder, RecognizesAReservationThatLacksTheFirstReplica) {
 }
 
 TEST_F(MajorityHolder, ReadsAnotherReplicaOnceHoweverManyEntriesALockHas) {
-  std::deque<mcl::MajorityLock> readers;
-  for (int index = 0; index < 10; ++index) {
-    readers.emplace_back(client, key, mcl::LockOptions{.timeout = 1h, .mode = mcl::Mode::shared})
-        .lock();
-  }
-  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
-  ASSERT_EQ(status.holders.size(), readers.size());
+  const mcl::LockStatus status = store_ten_readers(/*are_reserved=*/false);
+  ASSERT_EQ(status.holders.size(), 10U);
 
+  EXPECT_TRUE(mcl::reserving_holders(client, status).empty());
   EXPECT_TRUE(eventually([&] { return count_reads_at_second(status) == 1; }));
+}
+
+TEST_F(MajorityHolder, ReadsNoOtherServerIfAllEntriesAreReserved) {
+  const mcl::LockStatus status = store_ten_readers(/*are_reserved=*/true);
+
+  EXPECT_EQ(mcl::reserving_holders(client, status).size(), 10U);
+  EXPECT_TRUE(eventually([&] { return count_reads_at_second(status) == 0; }));
 }
 
 TEST_F(MajorityHolder, ReadsNoOtherServerForAPlainLock) {

@@ -438,7 +438,10 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
 
   // This server may have missed a reservation that another replica shows.
   std::set<std::string> reserved_labels;
-  if (std::ranges::any_of(entries, &detail::Entry::belongs_to_majority_lock))
+  const auto may_be_reserved_elsewhere = [](const detail::Entry& entry) {
+    return !entry.reserved && entry.belongs_to_majority_lock();
+  };
+  if (std::ranges::any_of(entries, may_be_reserved_elsewhere))
     reserved_labels = labels_of_reservations(client, key);
 
   std::vector<Participant> holders;
