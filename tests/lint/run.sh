@@ -18,8 +18,8 @@ mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
   grep -h '^#include' "${examples[@]}" | awk '!seen[$0]++'
   printf '%s\n' "${examples[@]}" | awk '{ printf "namespace example_%d {\n#include \"%s\"\n}\n", NR, $0 }'
 } >build/lint/examples.cpp
-# Also left out: files that only include a header, and the programs of earlier releases, which never change.
-others='^(?!.*/build/lint/(examples/|tests/alone/|tests/compatibility/CMakeFiles/(locks|others)_[0-9a-f]{7}))'
+# Also left out: files that only include a header.
+others='^(?!.*/build/lint/(examples/|tests/alone/))'
 {
   clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++20 -Iinclude -Iexamples{,/catalog,/handler} &&
     run-clang-tidy-22 "${tidy[@]}" -p build/lint "$others"

@@ -5,7 +5,8 @@
 #include <memcachedlock/asio.hpp>
 #include <memcachedlock/testing.hpp>
 
-#include "../compatibility/d3d1db5/check.hpp"
+#undef NDEBUG
+#include <cassert>
 
 int main() {
   memcachedlock::testing::Server server;
@@ -15,16 +16,21 @@ int main() {
   boost::asio::spawn(loop, [&](const boost::asio::yield_context& yield) {
     memcachedlock::Lock first(client, "first");
     const std::exception_ptr error = memcachedlock::async_lock(loop, first, yield);
-    CHECK(!error && first.owns_lock());
+    assert(!error && first.owns_lock());
 
     server.stop();
     memcachedlock::Lock second(client, "second");
-    CHECK(throws<memcachedlock::Unavailable>(
-        [&] { memcachedlock::async_lock(loop, second, yield); }));
+    bool has_thrown = false;
+    try {
+      memcachedlock::async_lock(loop, second, yield);
+    } catch (const memcachedlock::Unavailable&) {
+      has_thrown = true;
+    }
+    assert(has_thrown);
     const auto checked = memcachedlock::async_lock(loop, second, yield);
-    CHECK(checked && checked != nullptr);
+    assert(checked && checked != nullptr);
     has_ended = true;
   });
   loop.run();
-  CHECK(has_ended);
+  assert(has_ended);
 }

@@ -1,4 +1,0 @@
-#include "batch.hpp"
-
-Batch::~Batch() = default;
-IndexedBatch::~IndexedBatch() = default;
