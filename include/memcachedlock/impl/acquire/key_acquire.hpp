@@ -37,6 +37,8 @@ struct KeyHold {
   };
   Kind kind = Kind::none;
   std::shared_ptr<KeyLease> lease;
+  /// What this hold has added to the lease's RenewalRequests.
+  std::optional<RenewalRequest> renewal_request = {};
 
   [[nodiscard]] bool is_locked() const noexcept {
     return kind == Kind::acquired || kind == Kind::reentered;

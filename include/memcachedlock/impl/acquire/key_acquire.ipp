@@ -159,18 +159,16 @@ KeyAcquire::Reentry KeyAcquire::share_lease(const std::shared_ptr<KeyLease>& own
   Reentry reentry = Reentry::none;
   try {
     reentry = prepare_to_share_lease(owner_lease);
+    if (reentry == Reentry::entered) {
+      result_ = {KeyHold::Kind::reentered, owner_lease,
+                 owner_lease->renew_if_requested(spec().options)};
+    }
   } catch (const std::exception&) {
     undo_reentry();
     throw;
   }
-  if (reentry != Reentry::entered) {
-    undo_reentry();
-    return reentry;
-  }
-
-  owner_lease->renew_if_requested(spec().options);
-  result_ = {KeyHold::Kind::reentered, owner_lease};
-  return Reentry::entered;
+  if (reentry != Reentry::entered) undo_reentry();
+  return reentry;
 }
 
 KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
@@ -242,7 +240,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
     throw;
   }
 
-  result_ = {KeyHold::Kind::acquired, lease};
+  result_ = {KeyHold::Kind::acquired, lease, lease->renewal_policy().first_request()};
   notify_outcome(EventKind::acquired);
 }
 

@@ -137,13 +137,16 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Like start_renewal(), but if no thread can be started, the lease expires early and is reported
   /// as lost.
   void try_to_start_renewal() noexcept;
-  /// Keeps renewing the lease until `limit`, regardless of its options.
-  void renew_until(Clock::time_point limit) noexcept;
+  /// Renews this replica of a majority lock for as long as `whole_lock` is to be renewed.
+  void follow_renewal_of(KeyLease& whole_lock) noexcept;
   /// Prevents background renewals from extending the lease beyond `limit`.
   void limit_renewal(Clock::time_point limit) noexcept;
-  /// Starts background renewal if the `options` of a reentrant acquire ask for it.
-  void renew_if_requested(const LockOptions& options) noexcept;
-  /// Starts the LockOptions::max_hold period over from now, and resumes background renewal if it
+  /// Starts background renewal if the `options` of a reentrant acquire ask for it. Returns the
+  /// request, which the hold must pass to withdraw_renewal_request() when it ends.
+  [[nodiscard]] std::optional<RenewalRequest> renew_if_requested(const LockOptions& options);
+  /// Ends the effect of one hold's LockOptions::renew and `max_hold`.
+  void withdraw_renewal_request(RenewalRequest request) noexcept;
+  /// Starts each LockOptions::max_hold period over from now, and resumes background renewal if it
   /// had stopped.
   void restart_max_hold() noexcept;
 

@@ -166,20 +166,33 @@ bool KeyLease::has_lapsed_or_yielded() const {
          Clock::now() + lease_loss_margin(renewal_policy_.length()) < renewal_policy_.limit();
 }
 
-void KeyLease::renew_until(Clock::time_point limit) noexcept {
-  renewal_policy_.renew_until(limit);
-  try_to_start_renewal();
+void KeyLease::follow_renewal_of(KeyLease& whole_lock) noexcept {
+  assert(spec().is_replica);
+  renewal_policy_.requests().follow(whole_lock.renewal_policy_.requests());
+  if (renewal_policy_.has_auto_renewal()) try_to_start_renewal();
 }
 
 void KeyLease::limit_renewal(Clock::time_point limit) noexcept {
-  renewal_policy_.lower_limit(limit);
+  renewal_policy_.requests().lower_limit(limit);
   try_to_start_renewal();  // A majority lock passes the limit on to its replicas.
 }
 
-void KeyLease::renew_if_requested(const LockOptions& options) noexcept {
-  if (!options.renew) return;
-  renewal_policy_.renew_for(options.max_hold);
+std::optional<RenewalRequest> KeyLease::renew_if_requested(const LockOptions& options) {
+  if (!options.renew) return std::nullopt;
+  assert(!renewal_policy_.is_provisional());
+  const RenewalRequest request{Clock::now(), options.max_hold};
+  renewal_policy_.requests().add(request);
   try_to_start_renewal();
+  return request;
+}
+
+void KeyLease::withdraw_renewal_request(RenewalRequest request) noexcept {
+  // A lost lease keeps its requests, from which loss_advice() derives the cause.
+  if (!is_held()) return;
+  renewal_policy_.requests().remove(request);
+  // Renewal may have stopped at this hold's `max_hold`, and a majority lock must inform its
+  // replicas.
+  if (renewal_policy_.needs_renewals() || spec().is_majority()) try_to_start_renewal();
 }
 
 void KeyLease::try_to_start_renewal() noexcept {

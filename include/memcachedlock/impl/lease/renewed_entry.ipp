@@ -166,7 +166,9 @@ void RenewedEntry::start() {
     const MutexLock lock(held_entry.mutex);
     if (is_renewal_enabled_.exchange(true)) return;
     const auto now = Clock::now();
-    auto renewal_delay = (held_entry.until.load() - now) / 3;
+    // A reentrant acquire can start the renewal of a lease that is about to be declared lost.
+    auto renewal_delay =
+        std::min((held_entry.until.load() - now) / 3, (lease_.loss_deadline() - now) / 2);
     if (!held_entry.confirmed)
       renewal_delay = std::min<Clock::duration>(renewal_delay, grant_confirmation_delay);
     next_renewal_at_ = now + renewal_delay;
@@ -292,7 +294,8 @@ std::optional<Scheduler::Times> RenewedEntry::begin_renewal_if_due(
     return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
   // An explicit extension may already have renewed the lease as far as the policy allows.
   if (held_entry.confirmed) (void)stop_renewing_if_at_limit();
-  const auto renewal_limit = renewal_policy().limit();
+  // A hold that begins or ends now can move the limit back, but no renewal may shorten the lease.
+  const auto renewal_limit = std::max(renewal_policy().limit(), held_entry.until.load());
   const bool needs_renewals = renewal_policy().needs_renewals();
 
   std::optional<Scheduler::Times> next_run;

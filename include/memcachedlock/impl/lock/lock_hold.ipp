@@ -28,11 +28,16 @@ Release LockHold::leave(ReleaseMode release_mode) noexcept {
     // Check for a loss first, because another thread of the same owner may release the lease as
     // soon as this hold has left the ReentryTable.
     const bool is_lost = is_reentrant && !key.lease->is_held();
-    if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, release_mode)) {
+    const bool is_last_hold =
+        !is_reentrant || ReentryTable::instance().leave(owner, key.lease, release_mode);
+    if (is_last_hold) {
       leases_to_release[index] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;
     }
+    const bool does_lease_continue = !is_last_hold || release_mode == ReleaseMode::to_reserve;
+    if (does_lease_continue && key.renewal_request)
+      key.lease->withdraw_renewal_request(*key.renewal_request);
   }
   return outcome;
 }

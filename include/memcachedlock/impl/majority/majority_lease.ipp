@@ -71,13 +71,17 @@ class MajorityLease::Repair final : public BackgroundOperation {
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
         replica_->renewal_policy().lengthen(lease_->renewal_policy().length());
-        if (lease_->renewal_policy().has_auto_renewal())
-          replica_->renew_until(lease_->renewal_policy().limit());
       }
+      replica_->follow_renewal_of(*lease_);
       const Admission admission =
           spec_->cluster->coordination().prepare(replica_->routed_lock().server(), spec_->key,
                                                  spec_->options.timeout, RestartGuard::strict);
-      if (admission.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
+      if (admission.is_admitted) {
+        if (!lease_->add(rank_, replica_)) return give_up();
+        // A hold may have begun or ended while the lease did not know of this replica.
+        replica_->follow_renewal_of(*lease_);
+        return std::nullopt;
+      }
     } catch (const SlotsDiffer&) {
       // An ordinary lock uses only the first server, so our quorum does not exclude its holder.
       lease_->known_loss_cause = mixed_locks_advice;
@@ -182,7 +186,7 @@ Replicas MajorityLease::replicas() const {
 void MajorityLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   for (const auto& replica : replicas()) {
-    if (replica) replica->renew_until(renewal_policy().limit());
+    if (replica) replica->follow_renewal_of(*this);
   }
   start_watchdog();
 }

@@ -19,12 +19,13 @@
 // LockSpec::first_lease keeps that flag only if the lease also starts short.
 #pragma once
 
-#include <algorithm>
 #include <atomic>
 #include <chrono>
+#include <optional>
 
 #include "../platform/clock.hpp"
 #include "lock_spec.hpp"
+#include "renewal_requests.hpp"
 
 namespace memcachedlock::detail {
 
@@ -69,7 +70,7 @@ class RenewalPolicy {
   /// code relies on a provisional lease, and finding the entry still in memcached proves that no
   /// other client has held the key.
   [[nodiscard]] Clock::time_point late_renewal_deadline() const noexcept {
-    // Read the limit before the flag. Otherwise another thread could call expose() and renew_for()
+    // Read the limit before the flag. Otherwise another thread could call expose() and add a request
     // in between, and the new limit would be applied to a lease that is no longer provisional.
     const Clock::time_point end = limit();
     return is_provisional() ? end : Clock::time_point{};
@@ -101,8 +102,15 @@ class RenewalPolicy {
   /// Returns the duration that a renewal should request now.
   [[nodiscard]] std::chrono::milliseconds next_length() const;
 
-  /// Returns whether the application has requested LockOptions::renew.
-  [[nodiscard]] bool has_auto_renewal() const noexcept { return has_auto_renewal_.load(); }
+  /// Returns the requests of the holds with LockOptions::renew. Add one only if !is_provisional().
+  [[nodiscard]] RenewalRequests& requests() noexcept { return requests_; }
+  /// Returns the request of the hold that acquired the lease, which the constructor has added.
+  [[nodiscard]] std::optional<RenewalRequest> first_request() const noexcept {
+    if (!spec_.options.renew) return std::nullopt;
+    return RenewalRequest{acquired_at_, spec_.options.max_hold};
+  }
+  /// Returns whether an active hold has LockOptions::renew.
+  [[nodiscard]] bool has_auto_renewal() const noexcept { return !requests_.is_empty(); }
   /// Returns whether the lease needs background renewals, either because the application requested
   /// them or because it started short and must grow to its full length().
   [[nodiscard]] bool needs_renewals() const noexcept {
@@ -111,16 +119,9 @@ class RenewalPolicy {
   /// Returns the time beyond which the lease is not renewed. This is the end of
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
   /// length().
-  [[nodiscard]] Clock::time_point limit() const noexcept { return renewal_limit_.load(); }
-  /// Recomputes limit() as if the lease had been acquired now.
-  void restart_renewal_limit() noexcept { renewal_limit_.store(renewal_limit_from_now()); }
-  void lower_limit(Clock::time_point end) noexcept { renewal_limit_.store(std::min(end, limit())); }
-  /// Enables background renewal for up to `max_hold`, because a reentrant acquire has requested it.
-  /// Has no effect if renewal is already enabled, so the first `max_hold` wins. REQUIRES:
-  /// !is_provisional().
-  void renew_for(std::chrono::milliseconds max_hold) noexcept;
-  /// Enables renewal for a replica of a majority lock. `limit` is the limit() of the whole lock.
-  void renew_until(Clock::time_point limit) noexcept;
+  [[nodiscard]] Clock::time_point limit() const noexcept;
+  /// Recomputes limit() as if the lease and all its holds had been acquired now.
+  void restart_renewal_limit() noexcept;
 
  private:
   static constexpr unsigned growing = 1;
@@ -129,7 +130,6 @@ class RenewalPolicy {
   static constexpr unsigned all_flags = growing | unexposed | provisional;
 
   [[nodiscard]] static unsigned initial_flags(const LockSpec& spec);
-  [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockSpec& spec_;
   const bool is_entry_reused_;
@@ -140,9 +140,8 @@ class RenewalPolicy {
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> full_length_;
   std::atomic<std::chrono::milliseconds> current_length_;
-  std::atomic<bool> has_auto_renewal_;               // Never reset to false.
-  std::atomic<std::chrono::milliseconds> max_hold_;  // Zero unless `has_auto_renewal_` is set.
-  std::atomic<Clock::time_point> renewal_limit_;
+  std::atomic<Clock::time_point> growth_limit_;  // Applies while there are no requests.
+  RenewalRequests requests_;
 };
 
 }  // namespace memcachedlock::detail

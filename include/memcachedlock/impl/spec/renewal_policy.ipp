@@ -11,7 +11,6 @@
 #include <algorithm>
 #include <cassert>
 
-#include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/zlock_options.hpp"
 
 namespace memcachedlock::detail {
@@ -44,9 +43,8 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
       current_length_(granted_length),
-      has_auto_renewal_(spec.options.renew),
-      max_hold_(spec.options.max_hold),
-      renewal_limit_(renewal_limit_from_now()) {
+      growth_limit_(acquired_at_ + spec.options.timeout) {
+  if (const auto request = first_request()) requests_.add(*request);
   assert(!is_provisional() || (spec.is_fail_open() && !has_auto_renewal()));
 }
 
@@ -113,26 +111,15 @@ milliseconds RenewalPolicy::next_length() const {
 
 // The time at which renewals stop
 
-Clock::time_point RenewalPolicy::renewal_limit_from_now() const {
+Clock::time_point RenewalPolicy::limit() const noexcept {
   const bool is_renewed_only_to_grow = spec_.has_growing_lease() && !has_auto_renewal();
-  if (is_renewed_only_to_grow) return Clock::now() + length();
-
-  const milliseconds max_hold = max_hold_.load();
-  const auto bounded_max_hold = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
-  return bounded_max_hold ? Clock::now() + *bounded_max_hold : Clock::time_point::max();
+  return is_renewed_only_to_grow ? std::min(growth_limit_.load(), requests_.limit())
+                                 : requests_.limit();
 }
 
-void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
-  assert(!is_provisional());
-  if (has_auto_renewal_.exchange(true)) return;
-  max_hold_.store(max_hold);
-  restart_renewal_limit();
-}
-
-void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
-  assert(spec_.is_replica);
-  renewal_limit_.store(limit);
-  has_auto_renewal_.store(true);
+void RenewalPolicy::restart_renewal_limit() noexcept {
+  if (spec_.has_growing_lease()) growth_limit_.store(Clock::now() + length());
+  requests_.restart();
 }
 
 }  // namespace memcachedlock::detail

@@ -1,0 +1,55 @@
+// Tracks which holds of a lease ask for background renewal, and for how long (PROTOCOL.md, "Rules
+// of leases").
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstddef>
+#include <vector>
+
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+
+namespace memcachedlock::detail {
+
+/// What one hold with LockOptions::renew asks of its lease.
+struct RenewalRequest {
+  Clock::time_point since;
+  std::chrono::milliseconds max_hold;  ///< Zero means no limit.
+
+  bool operator==(const RenewalRequest&) const = default;
+};
+
+/// The requests of a lease's active holds. The lease is renewed while there is a request, but not
+/// beyond the first `max_hold` to end. Thread safe.
+class RenewalRequests {
+ public:
+  [[nodiscard]] bool is_empty() const noexcept { return is_empty_.load(); }
+  /// Returns the time beyond which the lease must not be renewed, or time_point::max().
+  [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
+
+  /// Allocates memory only for a request with a `max_hold`.
+  void add(RenewalRequest request);
+  /// REQUIRES: `request` was added.
+  void remove(RenewalRequest request) noexcept;
+  /// Starts each `max_hold` over, and undoes lower_limit().
+  void restart() noexcept;
+  void lower_limit(Clock::time_point end) noexcept;
+  /// Makes a replica of a majority lock follow the requests of the whole lock. A replica has no
+  /// holds, so nothing else may modify its requests.
+  void follow(const RenewalRequests& whole_lock) noexcept;
+
+ private:
+  void publish() noexcept MCL_REQUIRES(mutex_);
+
+  mutable Mutex mutex_;
+  std::size_t unlimited_count_ MCL_GUARDED_BY(mutex_) = 0;
+  std::vector<RenewalRequest> limited_ MCL_GUARDED_BY(mutex_);
+  Clock::time_point restarted_at_ MCL_GUARDED_BY(mutex_){};
+  Clock::time_point lowered_limit_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
+  // These summarize the members above for readers that do not lock the mutex.
+  std::atomic<bool> is_empty_{true};
+  std::atomic<Clock::time_point> limit_{Clock::time_point::max()};
+};
+
+}  // namespace memcachedlock::detail
