@@ -1,9 +1,8 @@
 // The connections to one server, each lent to one thread at a time.
 //
 // A Server has one pool for application threads and event loops, and one for the other background
-// threads, so that renewals never queue behind the application. The connection for renewals is
-// opened before a lock with `renew` is acquired. If a new connection fails, the request falls back
-// to an open connection of either pool.
+// threads, so that renewals never queue behind the application. If a new connection fails, the
+// request falls back to an open connection of either pool.
 #pragma once
 
 #include <chrono>

@@ -8,10 +8,11 @@
 
 namespace memcachedlock::detail {
 
-/// Starts the threads, and opens the connection, that a renewal needs. Throws Unavailable,
-/// ServerError.
+/// Starts the threads that a renewal needs. If the lease is too short for its first renewal to
+/// connect, also opens that connection. Throws Unavailable, ServerError.
 void prepare_renewal(const RoutedLock& lock);
-/// Like prepare_renewal(), but returns false instead of throwing.
+/// Starts the threads and opens the connection for a renewal that is due soon. Returns false if
+/// that fails.
 [[nodiscard]] bool can_renew(const RoutedLock& lock);
 /// Throws Unavailable to report that the lock was not acquired because the thread that renews its
 /// lease could not be started.

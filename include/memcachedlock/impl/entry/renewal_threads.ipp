@@ -3,9 +3,23 @@
 #include <fmt/format.h>
 
 #include "../platform/scheduler.hpp"
+#include "../spec/lifetimes.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
+
+namespace {
+
+void start_renewal_threads(const RoutedLock& lock) {
+  try {
+    lock.server().renewal_scheduler().prepare();
+    Scheduler::for_callbacks().prepare();
+  } catch (const std::system_error& error) {
+    throw_no_renewal_thread(lock, error);
+  }
+}
+
+}  // namespace
 
 void throw_no_renewal_thread(const RoutedLock& lock, const std::system_error& error) {
   throw Unavailable(fmt::format("\"{}\" was not acquired: cannot create the thread that renews its "
@@ -14,18 +28,17 @@ void throw_no_renewal_thread(const RoutedLock& lock, const std::system_error& er
                     lock->key.text(), lock.server().name());
 }
 
+/// A longer lease leaves the connection to a background thread, which opens it only if the lock is
+/// still held at the first check for a restart, or at the first renewal.
 void prepare_renewal(const RoutedLock& lock) {
-  try {
-    lock.server().prepare_renewal(lock->key);
-    Scheduler::for_callbacks().prepare();
-  } catch (const std::system_error& error) {
-    throw_no_renewal_thread(lock, error);
-  }
+  start_renewal_threads(lock);
+  if (is_short_lease(lock.first_lease())) lock.server().open_background_connection(lock->key);
 }
 
 bool can_renew(const RoutedLock& lock) {
   try {
-    prepare_renewal(lock);
+    start_renewal_threads(lock);
+    lock.server().open_background_connection(lock->key);
     return true;
   } catch (const std::exception&) {  // no thread, no response, or out of memory
     return false;

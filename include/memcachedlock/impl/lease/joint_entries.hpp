@@ -72,7 +72,7 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   RenewedEntry first_entry_;
   Mutex mutex_{Mutex::joint_entries};  // Serializes adding and dropping entries.
   std::string placement_repair_error_ MCL_GUARDED_BY(mutex_);
-  std::atomic<bool> is_repairing_{false};
+  std::atomic<bool> is_adding_entry_{false};
 };
 
 }  // namespace memcachedlock::detail

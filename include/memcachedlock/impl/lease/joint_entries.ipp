@@ -248,11 +248,22 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
   if (!is_held_or_reserved()) added_entry.held_entry.remove_async();
 }
 
+namespace {
+
+/// Per-server state: whether a task is repairing the server's metadata.
+struct MetadataRepair {
+  std::atomic<bool> is_running{false};
+};
+
+}  // namespace
+
 class JointEntries::RepairTask final : public Scheduler::Task {
  public:
-  RepairTask(std::shared_ptr<KeyLease> lease, JointEntries& entries, const Renewal& renewal)
+  RepairTask(std::shared_ptr<KeyLease> lease, JointEntries& entries, const Renewal& renewal,
+             std::atomic<bool>& is_running)
       : lease_(std::move(lease)),
         entries_(entries),
+        is_running_(is_running),
         entry_(*renewal.entry),
         server_without_entry_(renewal.server_without_entry) {}
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
@@ -266,32 +277,37 @@ class JointEntries::RepairTask final : public Scheduler::Task {
       const MutexLock lock(entries_.mutex_);
       entries_.placement_repair_error_ = std::move(failure);
     }
-    entries_.is_repairing_.store(false);
+    is_running_.store(false);
     return std::nullopt;
   }
 
  private:
-  const std::shared_ptr<KeyLease> lease_;  // Keeps the entries alive.
+  const std::shared_ptr<KeyLease> lease_;  // Keeps the entries and their servers alive.
   JointEntries& entries_;
+  std::atomic<bool>& is_running_;
   RenewedEntry& entry_;
   Server* const server_without_entry_;
 };
 
+/// One repair of the metadata serves all leases on the server. A task for each lease would start a
+/// thread for each after a restart, only to wait for the first task.
 std::string JointEntries::repair_placement_async(const Renewal& renewal) {
-  if (!is_repairing_.exchange(true)) {
+  const bool needs_new_entry = renewal.server_without_entry != nullptr;
+  Server& server =
+      needs_new_entry ? *renewal.server_without_entry : renewal.entry->held_entry.lock.server();
+  std::atomic<bool>& is_running =
+      needs_new_entry ? is_adding_entry_
+                      : server.state<PerProcess<MetadataRepair>>().get().is_running;
+  if (!is_running.exchange(true)) {
     bool is_scheduled = false;
     try {
-      const auto now = Clock::now();
-      Server& server = renewal.server_without_entry != nullptr
-                           ? *renewal.server_without_entry
-                           : renewal.entry->held_entry.lock.server();
-      const auto shared_lease = lease_.shared_from_this();
       is_scheduled = server.acquire_scheduler().schedule(
-          std::make_shared<RepairTask>(shared_lease, *this, renewal), {now, now});
+          std::make_shared<RepairTask>(lease_.shared_from_this(), *this, renewal, is_running),
+          Scheduler::Times::at(Clock::now()));
     } catch (const std::exception&) {
       // Out of threads or memory. The next renewal retries the repair.
     }
-    if (!is_scheduled) is_repairing_.store(false);
+    if (!is_scheduled) is_running.store(false);
   }
   const MutexLock lock(mutex_);
   return placement_repair_error_;
