@@ -190,7 +190,6 @@ class KeyAcquire : public Operation {
   unsigned process_generation_ = process_generation();
   Clock::time_point blocked_until_{};
   bool is_contended_ = false;
-  bool has_warned_ = false;  // Whether another warning already explains this wait.
   bool has_warned_of_restart_guard_ = false;
   // Whether the warning about waiting while holding another lock may still be issued. Cleared once
   // it was issued, or if the thread holds no other lock or is waiting for itself.

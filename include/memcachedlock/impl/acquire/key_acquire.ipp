@@ -81,8 +81,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
     }
     // A wait with a timeout reports a deadlock by its error.
     const bool may_wait_forever = next && !wait_.deadline;
-    if (is_contended_ && may_wait_forever && !has_warned_)
-      warn_of_local_holder(routed_lock(), blocking_lock(), Clock::now() - started_at_);
+    if (is_contended_ && may_wait_forever && !blocking_own_lease_)
+      warn_of_endless_wait(routed_lock(), blocking_lock(), Clock::now() - started_at_);
   }
   return detect_fork() ? NextStep::now_at(server()) : next;
 }
@@ -285,7 +285,6 @@ void KeyAcquire::warn_of_self_wait() {
   blocking_own_lease_ = own_lease;
   const char* const advice = self_wait_advice(*own_lease, spec());
   own_lease->known_loss_cause = advice;
-  has_warned_ = true;
   routed_lock().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}",
                      spec().key.text(), advice);
 }
@@ -299,7 +298,6 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   if (may_warn_of_nested_wait_) due = std::min(due, started_at_ + warn_after);
   if (may_warn_of_nested_wait_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
-  has_warned_ = true;
   routed_lock().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\"{} and has waited {} s for \"{}\", which is held by "
@@ -312,7 +310,6 @@ void KeyAcquire::warn_of_restart_guard() {
   const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
   if (seconds_left == 0 || std::exchange(has_warned_of_restart_guard_, true)) return;
-  has_warned_ = true;
   routed_lock().warn(
       WarningKind::restart_guard,
       "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
@@ -321,7 +318,6 @@ void KeyAcquire::warn_of_restart_guard() {
 }
 
 void KeyAcquire::warn_of_outage(const std::exception& error) {
-  has_warned_ = true;
   routed_lock().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
 }
 

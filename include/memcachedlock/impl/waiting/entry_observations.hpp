@@ -38,11 +38,19 @@ namespace memcachedlock::detail {
 
 constexpr std::chrono::seconds min_slow_hold{3};
 
-/// Returns HOST:PID:THREAD of a holder in this process if the caller has `waited` for that holder's
-/// lease duration (at least `min_slow_hold`), and nobody was granted the lock in that time. Each
-/// hold is reported once. Reservations and expired leases do not count.
-[[nodiscard]] std::optional<std::string> take_slow_local_holder(const RoutedLock& lock,
-                                                                Clock::duration waited);
+/// A holder whose lease is still running.
+struct LiveHolder {
+  std::string label;  ///< HOST:PID:THREAD, or empty if there is no such holder
+  std::chrono::milliseconds lease{0};
+  bool is_in_this_process = false;
+};
+
+/// Returns a holder if the caller has `waited` for that holder's lease duration (at least
+/// `min_slow_hold`), and nobody was granted the lock in that time. Prefers a holder in this
+/// process, and otherwise the oldest. Each hold is reported once. Reservations and expired leases
+/// do not count.
+[[nodiscard]] std::optional<LiveHolder> take_slow_holder(const RoutedLock& lock,
+                                                         Clock::duration waited);
 
 /// Returns when the current period of contention began, which is estimated as the time since which
 /// this process has polled the lock without a long gap.

@@ -25,8 +25,7 @@ struct RecordObservation {
   std::string holder;
   /// When the first holder was first seen. Reset once its long hold has been reported.
   std::optional<Clock::time_point> holder_since;
-  std::string local_holder;  ///< The label of a holder in this process, if there is one.
-  std::chrono::milliseconds local_holder_lease{0};
+  LiveHolder live_holder;
   Clock::time_point last_grant_at{};  ///< When the newest holder was first seen.
   Clock::time_point contended_since{};
   Clock::time_point observed_at{};
@@ -93,7 +92,8 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
                                holders.front().has_id(observation.entries.front().acquisition_id);
   if (!has_same_holder) observation.holder_since = now;
 
-  observation.local_holder.clear();
+  LiveHolder& live_holder = observation.live_holder;
+  live_holder.label.clear();
   auto search_start = observation.entries.begin();
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
     const Entry& entry = record.entries[index];
@@ -112,9 +112,12 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
     if (old_entry == observation.entries.end() || !old_entry->is_holder)
       observation.last_grant_at = now;
     const bool is_in_use = !entry.reserved && now - since[index] < entry.lease;
-    if (!is_in_use || !belongs_to_this_process(entry.acquisition_id)) continue;
-    observation.local_holder = entry.label();
-    observation.local_holder_lease = entry.lease;
+    if (!is_in_use) continue;
+    const bool is_in_this_process = belongs_to_this_process(entry.acquisition_id);
+    if (!live_holder.label.empty() && !is_in_this_process) continue;
+    live_holder.label = entry.label();
+    live_holder.lease = entry.lease;
+    live_holder.is_in_this_process = is_in_this_process;
   }
   observation.entries.resize(tracked_entry_count);
   for (std::size_t index = 0; index < tracked_entry_count; ++index) {
@@ -140,16 +143,16 @@ bool should_warn_of_long_hold(const RoutedLock& lock, Clock::duration time) {
   return true;
 }
 
-std::optional<std::string> take_slow_local_holder(const RoutedLock& lock, Clock::duration waited) {
+std::optional<LiveHolder> take_slow_holder(const RoutedLock& lock, Clock::duration waited) {
   EntryObservations& observations = EntryObservations::instance();
   const MutexLock guard(observations.mutex);
   RecordObservation& observation = observations.of(lock, Clock::now());
   const auto blocked_for = std::min(waited, observation.observed_at - observation.last_grant_at);
-  if (blocked_for < std::max<Clock::duration>(min_slow_hold, observation.local_holder_lease))
+  if (blocked_for < std::max<Clock::duration>(min_slow_hold, observation.live_holder.lease))
     return {};
-  if (observation.local_holder.empty() || !observation.holder_since) return {};
+  if (observation.live_holder.label.empty() || !observation.holder_since) return {};
   observation.holder_since.reset();
-  return observation.local_holder;
+  return observation.live_holder;
 }
 
 Clock::time_point contended_since(const RoutedLock& lock) noexcept {
