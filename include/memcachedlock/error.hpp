@@ -116,15 +116,21 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
   int theirs_;
 };
 
-/// Thrown immediately when waiting for the lock would deadlock.
+/// Thrown when waiting for the lock would deadlock.
 ///
-/// This happens in two cases:
+/// The error is thrown immediately in two cases:
 /// - The owner holds a shared lock or a semaphore slot, and tries to upgrade to an exclusive lock.
 ///   Release the lock first, or acquire it exclusively from the start.
 /// - An Observer or a lost() callback would have to wait for a lock on one of the library's
 ///   threads. Use try_lock() there.
 ///
-/// ZLock and OnUnavailable::proceed do not suppress this error.
+/// ZLock and OnUnavailable::proceed do not suppress these two errors.
+///
+/// A blocking call without a wait timeout also throws it after waiting for one lease duration, if
+/// the key's holder is the calling thread or is waiting, directly or indirectly, for a lock of that
+/// thread. A fail-open ZLock runs unlocked instead. A lock counts as its acquiring thread's until
+/// the object is moved, so move a lock that another thread will release. See `guide/nesting.md` for
+/// the deadlocks that are not detected.
 class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;

@@ -8,6 +8,8 @@ namespace memcachedlock::detail {
 /// Throws WouldDeadlock. Used when a callback in one of the library's background threads would have
 /// to wait for a lock, which would block that shared thread.
 [[noreturn]] void throw_would_deadlock(const RoutedLock& lock);
+/// Returns the error for a wait that is part of `cycle`, as DeadlockWatch describes it.
+[[nodiscard]] WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
 void throw_if_blocked_by_restart_guard(const RoutedLock& lock);
 /// Reports that the wait timeout has passed. Throws RestartGuardTimeout if the restart guard is

@@ -80,6 +80,19 @@ void throw_would_deadlock(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
+WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle) {
+  const auto own_lease = find_blocking_own_lease(*lock);
+  const char* const advice =
+      own_lease ? self_wait_advice(*own_lease, *lock)
+                : "always lock keys in the same order, or lock them all in one call";
+  WouldDeadlock error(
+      fmt::format("deadlock: {}{}; {}; if another thread will release the lock that this "
+                  "thread holds, move the lock object to that thread",
+                  cycle, scope_suffix(lock->options.scope), advice),
+      lock->key.text(), lock.server().name());
+  return error;
+}
+
 void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
   const auto remaining_ms = restart_guard_left(lock).count();
   if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;

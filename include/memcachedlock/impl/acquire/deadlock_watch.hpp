@@ -56,7 +56,10 @@ class DeadlockWatch {
   /// Returns the path from the wanted lock, through other threads, to a lock that this thread
   /// holds. Returns an empty path if there is no such cycle.
   [[nodiscard]] std::vector<PathStep> find_cycle() const;
-  [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
+  /// Returns the holders of `lock` of which each one blocks its waiter. A semaphore has none,
+  /// because any holder can free a slot, unless the waiter is known to need all slots.
+  [[nodiscard]] std::vector<std::string> holders_that_must_leave(const Key& lock,
+                                                                 bool needs_all_slots) const;
   /// Finds the first of `holders` that is itself waiting for a lock, according to the wait edges in
   /// memcached. Returns its acquisition id and the key that it is waiting for.
   [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting_holder(

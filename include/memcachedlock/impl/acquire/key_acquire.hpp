@@ -76,9 +76,9 @@ class KeyAcquire : public Operation {
   /// Abandons the acquire. If a `contended` event was sent, also sends the matching `given_up`
   /// event.
   void give_up(GiveUp reason) noexcept;
-  /// Breaks a deadlock by letting a fail-open lock proceed unlocked. `cycle` describes which
-  /// threads are waiting for which keys.
-  void proceed_after_deadlock(std::string_view cycle);
+  /// Breaks a deadlock: a fail-open ZLock proceeds unlocked, and any other lock throws
+  /// WouldDeadlock. `cycle` describes which threads are waiting for which keys.
+  void break_deadlock(std::string_view cycle);
   /// Takes over the start time and contention state of an earlier acquire by the same call, so that
   /// the observer sees one continuous wait instead of two. Must be called before the first step.
   void resume(Clock::time_point started, bool is_contended) noexcept {

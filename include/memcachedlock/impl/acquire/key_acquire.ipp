@@ -16,6 +16,7 @@
 #include "../platform/thread_guards.hpp"
 #include "../waiting/entry_observations.hpp"
 #include "../waiting/wait_warnings.hpp"
+#include "acquire_errors.hpp"
 #include "exit_leases.hpp"
 #include "limits.hpp"
 #include "outer_leases.hpp"
@@ -253,7 +254,12 @@ void KeyAcquire::proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLe
   notify_outcome(EventKind::proceeded_unlocked, reason);
 }
 
-void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
+void KeyAcquire::break_deadlock(std::string_view cycle) {
+  if (!spec().is_fail_open()) {
+    const WouldDeadlock error = deadlock_error(routed_lock(), cycle);
+    notify_given_up(GiveUp::refused, error.what());
+    throw error;
+  }
   routed_lock().warn(
       WarningKind::deadlock,
       "running without the ZLock \"{}\" to break a deadlock: {}; always lock keys in "

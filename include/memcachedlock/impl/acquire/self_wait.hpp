@@ -2,8 +2,8 @@
 // it already holds through another lock object (a self-wait), or that waits while holding other
 // locks.
 //
-// Such a wait causes a warning rather than an error, because another thread may still release the
-// locks that the waiting thread acquired.
+// Such a wait causes only a warning at first, because another thread may still release the locks
+// that the waiting thread acquired. DeadlockWatch ends it later.
 #pragma once
 
 #include <memory>

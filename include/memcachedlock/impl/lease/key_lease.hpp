@@ -188,7 +188,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   struct SelfWait {
     enum class Holder {
       acquiring_thread,
-      unknown_thread,  ///< The lock object was moved, so it may belong to another thread.
+      unknown_thread,  ///< The lock object was moved, or its thread has called exit().
       none  ///< The application has released the lock, and a background thread completes the
             ///< release.
     };
