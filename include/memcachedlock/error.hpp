@@ -53,6 +53,7 @@ class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
 /// - The server is not memcached, or requires authentication. With the text protocol, missing
 ///   authentication is reported as Unavailable instead.
 /// - The server has compare-and-swap disabled (`-C`), or is out of memory.
+/// - The server has evicted items, so it could evict a lock too. See `guide/memcached.md`.
 /// - Another application uses the same item name as the lock. Change ClientOptions::prefix.
 ///
 /// The error also occurs under overload, when too many clients modify the same lock concurrently.

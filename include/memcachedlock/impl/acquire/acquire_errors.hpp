@@ -8,6 +8,9 @@ namespace memcachedlock::detail {
 /// Throws WouldDeadlock. Used when a callback in one of the library's background threads would have
 /// to wait for a lock, which would block that shared thread.
 [[noreturn]] void throw_would_deadlock(const RoutedLock& lock);
+/// Throws ServerError if `spec` is fail-closed and `server` is known to have evicted items, because
+/// the key may then be free only because its holder's record was evicted. Sends no request.
+void throw_if_server_evicts(const LockSpec& spec, Server& server);
 /// Returns the error for a wait that is part of `cycle`, as DeadlockWatch describes it.
 [[nodiscard]] WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.

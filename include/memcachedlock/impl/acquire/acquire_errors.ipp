@@ -80,6 +80,17 @@ void throw_would_deadlock(const RoutedLock& lock) {
       lock->key.text(), lock.server().name());
 }
 
+void throw_if_server_evicts(const LockSpec& spec, Server& server) {
+  if (spec.options.on_unavailable == OnUnavailable::proceed || !server.clock_reader().has_evicted())
+    return;
+  throw ServerError(
+      fmt::format("{} has evicted items, so it could evict the lock \"{}\" and admit a second "
+                  "holder; restart it with -M and dedicate it to locks, or accept that risk with "
+                  "ClientOptions::best_effort or MEMCACHEDLOCK_BEST_EFFORT=on",
+                  server.name(), spec.key.text()),
+      spec.key.text(), server.name());
+}
+
 WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle) {
   const auto own_lease = find_blocking_own_lease(*lock);
   const char* const advice =

@@ -176,6 +176,14 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     const std::shared_ptr<KeyLease>& owner_lease) {
   auto* const single_lease =
       spec().is_majority() ? nullptr : static_cast<SingleLease*>(owner_lease.get());
+  // An enclosing lock that may run unlocked has accepted a server that this lock must refuse.
+  if (single_lease != nullptr &&
+      owner_lease->spec().options.on_unavailable == OnUnavailable::proceed) {
+    single_lease->entries().for_each([&](const RenewedEntry& renewed_entry) {
+      throw_if_server_evicts(spec(), renewed_entry.held_entry.lock.server());
+    });
+  }
+
   const bool needs_stricter_guard =
       single_lease != nullptr && lacks_restart_guard(*single_lease, spec());
   const auto admission = needs_stricter_guard ? admit_nested_lock(*single_lease, spec())

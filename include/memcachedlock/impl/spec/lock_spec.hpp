@@ -236,9 +236,8 @@ class RoutedLock {
       try {
     // A majority lock warns on behalf of its replicas, except for conditions that only a replica
     // can detect.
-    const bool is_detected_only_by_replica = kind == WarningKind::early_end ||
-                                             kind == WarningKind::long_lease ||
-                                             kind == WarningKind::evictions;
+    const bool is_detected_only_by_replica =
+        kind == WarningKind::early_end || kind == WarningKind::long_lease;
     if (spec_->is_replica && !is_detected_only_by_replica) return;
 
     const ClientOptions& options = spec_->cluster->options();
