@@ -334,14 +334,20 @@ TEST(BestEffortCli, RejectsInvalidUseWithoutARequest) {
   expect_result(bad_value.wait(), 64, "on or off");
 }
 
-TEST(BestEffortCli, IsRecommendedForAServerThatEvictsOnlyWithVerbose) {
+TEST(BestEffortCli, IsRecommendedForAServerThatEvicts) {
   const LocalServer server({"-m", "8"});
   fill_until_eviction(server);
-  EXPECT_EQ(run_at(server.address(), {"run", "key", "--", "true"}).errors, "");
-  expect_result(run_at(server.address(), {"run", "key", "--verbose", "--", "true"}), 0,
-                "has evicted items");
-  expect_result(run_at(server.address(), {"run", "a", "--also=b", "--verbose", "--", "true"}), 0,
-                "has evicted items");
+  for (const Words& words : {Words{"run", "key", "--", "echo", "ran"},
+                             Words{"run", "a", "--also=b", "--", "echo", "ran"}}) {
+    const Ended refused = run_at(server.address(), words);
+    for (const char* const part : {"has evicted items", "-M", "MEMCACHEDLOCK_BEST_EFFORT"})
+      expect_result(refused, 78, part);
+    EXPECT_EQ(refused.output, "");
+
+    const Ended accepted = run_best_effort(server.address(), words);
+    expect_result(accepted, 0, "ran\n");
+    EXPECT_EQ(accepted.errors, "");
+  }
 }
 
 }  // namespace

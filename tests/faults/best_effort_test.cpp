@@ -403,10 +403,10 @@ TEST(BestEffort, IsRecommendedIfTheServerListCannotBeRecorded) {
   warm_up(best_effort_client(both));
 }
 
-TEST(BestEffort, IsRecommendedOnceForAServerThatEvicts) {
+TEST(BestEffort, IsRecommendedForAServerThatEvicts) {
   struct Warnings : Recorder {
-    void on_warning(mcl::WarningKind kind, std::string_view text) override {
-      if (kind == mcl::WarningKind::evictions && contains(text, "best-effort")) ++evictions;
+    void on_warning(mcl::WarningKind kind, std::string_view /*text*/) override {
+      if (kind == mcl::WarningKind::evictions) ++evictions;
     }
     std::atomic<int> evictions{0};
   };
@@ -417,11 +417,18 @@ TEST(BestEffort, IsRecommendedOnceForAServerThatEvicts) {
 
   const auto client = patient_client(server.address(), {.observer = warnings});
   warm_up(best_effort_client(server.address(), {.observer = warnings}));
-  lock_once(mcl::ZLock<Conflict>(client, "key"));
+  mcl::ZLock<Conflict> fail_open(client, "fail-open");
+  fail_open.lock();
+  EXPECT_EQ(fail_open.release(), mcl::Release::released);
+  for (const bool renew : {true, false}) {
+    const std::string message = message_of<mcl::ServerError>(
+        [&] { lock_once(mcl::Lock(client, "key", {.renew = renew})); });
+    for (const char* const part :
+         {"has evicted items", "-M", "best_effort", "MEMCACHEDLOCK_BEST_EFFORT"})
+      EXPECT_TRUE(contains(message, part));
+    EXPECT_TRUE(server.has_lost("memcachedlock:key"));
+  }
   EXPECT_EQ(warnings->evictions, 0);
-  warm_up(client);
-  warm_up(client);
-  EXPECT_EQ(warnings->evictions, 1);
 }
 
 }  // namespace
