@@ -146,9 +146,9 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
 /// - From fence(), the transaction has not committed. Abort it and start again.
 /// - From an RLock, the owner tried to reenter the lock after losing the lease.
 ///
-/// To prevent lock loss, increase the lease duration (LockOptions::timeout) or enable
-/// LockOptions::renew. To keep a former holder's writes out of a database, call fence() in each
-/// transaction. See `guide/leases.md`.
+/// The message names the likely cause. A longer lease (LockOptions::timeout) survives longer
+/// outages and pauses of the process. To keep a former holder's writes out of a database, call
+/// fence() in each transaction. See `guide/leases.md`.
 class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;

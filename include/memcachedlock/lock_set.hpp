@@ -164,7 +164,7 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
   ///
   /// If a server has failed, a large majority set can throw Unavailable before all keys are
   /// acquired on the third server. With network timeouts of 300 ms and a round trip of 20 ms, this
-  /// begins at about 150 keys. Call the function again, or use LockOptions::renew.
+  /// begins at about 150 keys. Call the function again, or rely on LockOptions::renew.
   [[nodiscard]] bool extend();
 
   /// Returns whether all keys are held and no lease has expired, without contacting memcached.

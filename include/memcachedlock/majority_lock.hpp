@@ -21,7 +21,7 @@ namespace memcachedlock {
 ///
 /// Each key maps to three servers in the server list, and the lock stays held while any one of them
 /// is down, slow, hung or restarting. Use it for leader election, scheduled jobs, and work that
-/// must continue during a memcached upgrade, and set LockOptions::renew for such long-running work.
+/// must continue during a memcached upgrade.
 /// With fewer than three servers the lock still works, but a single server failure can cause lock
 /// loss. An uncontended acquisition takes about twice as long as with a Lock.
 ///

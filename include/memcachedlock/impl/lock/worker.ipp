@@ -35,7 +35,6 @@ LockOptions make_lock_options(const WorkerOptions& options) {
   LockOptions result;
   result.timeout = options.timeout;
   result.interval = options.interval;
-  result.renew = true;
   result.scope = options.scope;
   result.slots = options.slots;
   result.restart_guard = options.restart_guard;
