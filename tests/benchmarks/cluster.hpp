@@ -48,6 +48,9 @@ inline const std::string redis_address = fmt::format("{}:{}", server_host, redis
 inline const std::string sidecar_address = fmt::format("127.0.0.1:{}", sidecar_port);
 inline const std::string postgres_address = "user=test dbname=postgres host=" + server_host;
 
+// With the default window, no client would get a lock in the first 30 s of the new, remote server.
+inline constexpr std::chrono::seconds short_restart_window{1};
+
 inline pqxx::result execute(pqxx::connection& connection, const std::string& sql) {
   return pqxx::nontransaction(connection).exec(sql);
 }
@@ -124,7 +127,8 @@ class Cluster {
   /// Uses a child process, so that the clients do not inherit any state of the library.
   static void wait_out_restart_pause() {
     const pid_t child = in_child([] {
-      mcl::Lock lock(patient_client(memcached_address), "first");
+      mcl::Lock lock(patient_client(memcached_address, {.restart_window = short_restart_window}),
+                     "first");
       const std::lock_guard guard(lock);
       return true;
     });
@@ -146,7 +150,7 @@ class Load {
     std::size_t hosts;
     std::size_t threads;  ///< Per host.
     std::string servers = memcached_address;
-    mcl::ClientOptions client{};
+    mcl::ClientOptions client{.restart_window = short_restart_window};
   };
   /// Runs once in each thread with the client of its host, and returns the call to repeat.
   using Connect = std::function<std::function<void()>(const mcl::MemcachedClient&)>;

@@ -245,11 +245,15 @@ Figures measure(Cluster& cluster, const Scenario& scenario, const Method& method
 
   const Shared<Totals> totals;
   const std::string key = new_key();
-  Load load(cluster, {method.name, scenario.hosts, scenario.threads, method.servers, method.client},
-            [&](const mcl::MemcachedClient& client) {
-              return [writer = std::make_shared<Writer>(method, client, key, scenario.work,
-                                                        *totals)] { writer->call(); };
-            });
+  mcl::ClientOptions client_options = method.client;
+  client_options.restart_window = short_restart_window;
+  Load load(
+      cluster, {method.name, scenario.hosts, scenario.threads, method.servers, client_options},
+      [&](const mcl::MemcachedClient& client) {
+        return [writer = std::make_shared<Writer>(method, client, key, scenario.work, *totals)] {
+          writer->call();
+        };
+      });
   std::this_thread::sleep_for(method.warm_up_time());
 
   totals->start = Clock::now();

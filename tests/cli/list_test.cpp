@@ -55,7 +55,7 @@ TEST_F(Cli, ListShowsAMajorityLockOnceWithOrWithoutItsFirstReplica) {
   std::string key = "my job";
   while (client.server_of(key).to_string() != first.address()) key += 's';
   // Copy an ordinary lock's record, because a majority lock would wait for the restart guard.
-  mcl::Lock lock(client, key, {.timeout = 1h, .restart_guard = unwatched});
+  mcl::Lock lock(client, key, {.timeout = 1h, .renew = false, .restart_guard = unwatched});
   lock.lock();
   const std::string item = mcl::Key("memcachedlock:", "", key).item();
   const std::string record = first.get(item);

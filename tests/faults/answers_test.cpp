@@ -113,7 +113,7 @@ TEST(ConnectionLimit, LeavesIdleConnectionsToTheBackground) {
   const LocalServer server({"-c", "100"});
   const auto recorder = std::make_shared<Recorder>();
   const auto client = patient_client(server.address(), {.observer = recorder});
-  mcl::Lock warm(client, "warm");
+  mcl::Lock warm(client, "warm", {.renew = false});
   ASSERT_TRUE(warm.try_lock());
   EXPECT_EQ(warm.release(), mcl::Release::released);  // unlock() would connect in the background
   const std::vector<int> taken = take_all(server);
@@ -130,9 +130,9 @@ TEST(ConnectionLimit, LeavesIdleConnectionsToTheBackground) {
 TEST(ConnectionLimit, LeavesIdleConnectionsToReleasesInTheBackground) {
   const LocalServer server({"-c", "100"});
   const auto client = patient_client(server.address());
-  mcl::Lock kept(client, "kept", {.timeout = 1h});
+  mcl::Lock kept(client, "kept", {.timeout = 1h, .renew = false});
   kept.lock();
-  mcl::Lock brief(client, "brief", {.timeout = 300ms});
+  mcl::Lock brief(client, "brief", {.timeout = 300ms, .renew = false});
   brief.lock();
   std::optional<mcl::Release> outcome;
   std::atomic<bool> is_released{false};

@@ -65,7 +65,7 @@ TEST_P(ClosedConnection, DoesNotHideABrokenLock) {
 TEST_P(ClosedConnection, DoesNotAffectIdleHolders) {
   const auto client = new_client();
   mcl::Lock renewed(client, "renewed", {.timeout = 12s, .renew = true});
-  mcl::Lock plain(client, "plain", {.timeout = 1h});
+  mcl::Lock plain(client, "plain", {.timeout = 1h, .renew = false});
   renewed.lock();
   plain.lock();
   std::this_thread::sleep_for(12s);

@@ -75,7 +75,7 @@ TEST_P(Exit, EndsWellAtAnyMomentOfAHold) {
       std::atexit([] { std::this_thread::sleep_for(30ms); });
       if (round % 2 == 0) OPENSSL_init_ssl(0, nullptr);
       mcl::Lock lock(client(), std::to_string(round), {.renew = true});
-      mcl::Lock watched(client(), "watched " + std::to_string(round));
+      mcl::Lock watched(client(), "watched " + std::to_string(round), {.renew = false});
       lock.lock();
       watched.lock();
       std::this_thread::sleep_for(80ms + round * 2ms);

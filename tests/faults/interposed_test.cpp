@@ -133,7 +133,7 @@ class NoThreads : public testing::TestWithParam<bool> {
 TEST_P(NoThreads, AFailedAcquireLeavesNoEntry) {
   const bool warm = GetParam();
   EXPECT_TRUE(ended_well(in_child([&] {  // no thread of the library runs there yet
-    if (warm) (void)mcl::Lock(client, "warm").try_lock();
+    if (warm) (void)mcl::Lock(client, "warm", {.renew = false}).try_lock();
     threads_left = 0;
     const mcl::LockOptions renewed{.timeout = 60s, .renew = true};
     int typed = 0;
@@ -146,7 +146,7 @@ TEST_P(NoThreads, AFailedAcquireLeavesNoEntry) {
     };
     attempt(mcl::Lock(client, "key", renewed));
     attempt(mcl::RLock(client, "key", renewed));
-    if (!warm) attempt(mcl::Lock(client, "key"));
+    if (!warm) attempt(mcl::Lock(client, "key", {.renew = false}));
     mcl::ZLockOptions softly;
     softly.renew = true;
     mcl::ZLock<Conflict> soft(client, "key", softly);
@@ -169,7 +169,7 @@ TEST_F(NoThreads, GivingUpNeedsNone) {
   holder.lock();
   EXPECT_TRUE(ended_well(in_child([&] {
     const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
-    mcl::Lock lock(hasty, "key", {.interval = 3s});
+    mcl::Lock lock(hasty, "key", {.interval = 3s, .renew = false});
     std::stop_source give_up;
     std::thread trouble([&] {
       (void)eventually([&] { return queued(server) == 1; });
@@ -192,9 +192,9 @@ TEST_F(NoThreads, GivingUpNeedsNone) {
 // Fault: no thread can be made when a waiter is notified that it holds the lock. Promise: the
 // waiter holds the lock for its whole lease, although no background thread can confirm it.
 TEST_F(NoThreads, ANotifiedWaiterHoldsTheLock) {
-  mcl::Lock holder(patient_client(server.address()), "key");
+  mcl::Lock holder(patient_client(server.address()), "key", {.renew = false});
   holder.lock();
-  mcl::RLock lock(client, "key", {.owner = mcl::OwnerId::unique()});
+  mcl::RLock lock(client, "key", {.renew = false, .owner = mcl::OwnerId::unique()});
   std::jthread waiter([&] { lock.lock(); });
   EXPECT_TRUE(eventually([&] { return queued(server) == 1; }));
   threads_left = 0;
@@ -210,13 +210,13 @@ TEST_F(NoThreads, AFirstFailureIsForgotten) {
   EXPECT_TRUE(ended_well(in_child([&] {
     threads_left = 0;
     try {
-      (void)mcl::Lock(client, "key").try_lock();
+      (void)mcl::Lock(client, "key", {.renew = false}).try_lock();
       return false;
     } catch (const mcl::Unavailable&) {
     }
     threads_left = 1 << 30;
-    if (!mcl::Lock(client, "key").try_lock()) return false;
-    mcl::Lock lock(client, "key", {.timeout = 1s});
+    if (!mcl::Lock(client, "key", {.renew = false}).try_lock()) return false;
+    mcl::Lock lock(client, "key", {.timeout = 1s, .renew = false});
     lock.lock();
     return lock.lost().stop_possible() && eventually([&] { return lock.lost().stop_requested(); });
   })));
@@ -378,7 +378,7 @@ TYPED_TEST(WithoutMemory, ARenewalIsMadeLater) {
 TEST(Sleep, CountsForALease) {
   const LocalServer server;
   const auto client = patient_client(server.address());
-  mcl::Lock lock(client, "key", {.timeout = 2s});
+  mcl::Lock lock(client, "key", {.timeout = 2s, .renew = false});
   lock.lock();
   const auto lost = lock.lost();
   // The lease ends in real time. Then CLOCK_MONOTONIC is set back, because it stands still while

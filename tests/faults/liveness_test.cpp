@@ -202,7 +202,7 @@ TEST_F(Liveness, AnObserverMayUseTheLockThatIsAskedFor) {
 TEST_F(Liveness, ALossCallbackMayCallExit) {
   EXPECT_TRUE(ended_well(in_child([&]() -> bool {
     alarm(60);
-    mcl::Lock lock(client(), "key", {.timeout = 200ms});
+    mcl::Lock lock(client(), "key", {.timeout = 200ms, .renew = false});
     lock.lock();
     const std::stop_callback on_loss(lock.lost(), [] { std::exit(0); });
     while (true) pause();

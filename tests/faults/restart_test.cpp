@@ -33,7 +33,7 @@ class Restart : public testing::Test {
 };
 
 mcl::LockOptions with_guard(mcl::RestartGuard guard) {
-  return {.timeout = 1h, .restart_guard = guard};
+  return {.timeout = 1h, .renew = false, .restart_guard = guard};
 }
 
 TEST_F(Restart, AFlushIsARestart) {
@@ -139,7 +139,7 @@ TEST(Eviction, CountsAsARestart) {
   mcl::Lock renewed(client, "key", {.renew = true, .restart_guard = unwatched});
   renewed.lock();
   const mcl::LockOptions long_lease{.timeout = 1h};
-  mcl::Lock idle(client, "idle", {.timeout = 1h, .restart_guard = unwatched});
+  mcl::Lock idle(client, "idle", {.timeout = 1h, .renew = false, .restart_guard = unwatched});
   idle.lock();
   // Items of about the size of the library's, so that memcached evicts those from their slab
   // classes.
@@ -169,9 +169,9 @@ TEST(Eviction, CountsAsARestart) {
 TEST(IdleConnections, AreMadeAnew) {
   const LocalServer server({"-o", "idle_timeout=1"});
   // Each lock has a client of its own, with one idle connection.
-  mcl::Lock extended(patient_client(server.address()), "extended");
-  mcl::Lock released(patient_client(server.address()), "released");
-  mcl::Lock acquired(patient_client(server.address()), "acquired");
+  mcl::Lock extended(patient_client(server.address()), "extended", {.renew = false});
+  mcl::Lock released(patient_client(server.address()), "released", {.renew = false});
+  mcl::Lock acquired(patient_client(server.address()), "acquired", {.renew = false});
   for (mcl::Lock* lock : {&extended, &released, &acquired}) lock->lock();
   EXPECT_EQ(acquired.release(), mcl::Release::released);
   ASSERT_TRUE(eventually([&] { return server.counted({"idle_kicks"}) >= 3; }));

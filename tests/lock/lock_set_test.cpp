@@ -545,7 +545,7 @@ TEST_F(Sets, AnObserverMayForkWhileASetWaits) {
   mcl::Lock holder(patient_client(server.address() + "," + second.address()), last);
   holder.lock();
   mcl::LockSet set(of_both, {key_at(of_both, silent), key_at(of_both, well), last},
-                   {.timeout = 1h});
+                   {.timeout = 1h, .renew = false});
   bool is_paused = false;
   pid_t child = -1;
   calls->what = [&] {

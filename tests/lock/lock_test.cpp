@@ -273,7 +273,8 @@ TEST(ListLocks, ReadsManyInARoundTrip) {
   constexpr int many = 100;
   std::vector<mcl::Lock> locks;
   for (int i = 0; i < many; ++i) {
-    locks.emplace_back(client, std::to_string(i), mcl::LockOptions{.restart_guard = unwatched});
+    locks.emplace_back(client, std::to_string(i),
+                       mcl::LockOptions{.renew = false, .restart_guard = unwatched});
     locks.back().lock();
   }
   const int before = recorder->round_trips();

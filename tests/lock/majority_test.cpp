@@ -80,7 +80,7 @@ TEST_F(Majority, HasOneHolderAtATime) {
   int done = 0;
   for (int thread = 0; thread < 4; ++thread) {
     threads.emplace_back([&, shared = thread % 2 == 0] {
-      mcl::MajorityLock own(new_client(), "key");
+      mcl::MajorityLock own(new_client(), "key", {.renew = false});
       mcl::MajorityLock& mine = shared ? lock : own;
       for (int round = 0; round < 25; ++round) {
         const std::lock_guard held(mine);
@@ -110,7 +110,7 @@ TEST_F(Majority, IsKeptWithoutItsFirstServer) {
 // Fault: an operator frees the lock, and the holder releases it before it has noticed. Promise: the
 // release reports the loss.
 TEST_F(Majority, IsFoundLostByItsRelease) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock.lock();
   ASSERT_EQ(mcl::break_lock(client, mcl::inspect(client, "key").value()), mcl::Broken::freed);
   EXPECT_EQ(lock.release(), mcl::Release::lost);

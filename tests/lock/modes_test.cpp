@@ -156,10 +156,10 @@ TEST_F(Modes, ASelfDeadlockIsAnErrorAtOnce) {
 }
 
 TEST_F(Modes, SharedInsideExclusiveCountsInTheProcess) {
-  mcl::RLock outer(*client, "key", {.restart_guard = unwatched});
+  mcl::RLock outer(*client, "key", {.renew = false, .restart_guard = unwatched});
   outer.lock();
   const int before = recorder->round_trips();
-  mcl::RLock inner(*client, "key", {.mode = mcl::Mode::shared});
+  mcl::RLock inner(*client, "key", {.renew = false, .mode = mcl::Mode::shared});
   inner.lock();
   outer.lock_shared();
   outer.unlock_shared();

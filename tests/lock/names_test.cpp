@@ -120,7 +120,7 @@ std::string outcome_of_all() {
   for (int i = 0; i < 20; ++i) {
     std::string one = "acquired";
     try {
-      mcl::Lock lock(patient_client(name), "key" + std::to_string(i));
+      mcl::Lock lock(patient_client(name, {.restart_window = 0s}), "key" + std::to_string(i));
       if (!lock.try_lock()) one = "held";
     } catch (const mcl::ServersDiffer& error) {
       one = std::string(error.what()).find(" points to two servers") != std::string::npos
@@ -276,7 +276,7 @@ TEST(Names, AHolderPacesItsProbesOnlyWithTheServerThatItWatches) {
     mcl::ClientOptions options{.restart_window = 0s, .tls = certificates.of_client()};
     options.connect_timeout = 150ms;
     options.operation_timeout = patience;
-    mcl::Lock held(mcl::MemcachedClient(name, options), "held", {.timeout = 1h});
+    mcl::Lock held(mcl::MemcachedClient(name, options), "held", {.timeout = 1h, .renew = false});
     until_answered([&] { held.lock(); });
     if (!succeeds_in_five_tries([&] { return requests_during_stall() <= 6; }))
       return "the stalled server is flooded";

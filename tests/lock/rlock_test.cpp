@@ -38,10 +38,10 @@ class Reentry : public testing::Test {
 };
 
 TEST_F(Reentry, TheSameThreadEntersAgainWithoutACommand) {
-  mcl::RLock outer(*client, "key", {.restart_guard = unwatched});
+  mcl::RLock outer(*client, "key", {.renew = false, .restart_guard = unwatched});
   outer.lock();
   const std::string before = commands();
-  mcl::RLock inner(*client, "key");
+  mcl::RLock inner(*client, "key", {.renew = false});
   inner.lock();
   outer.lock();
   EXPECT_TRUE(inner.try_lock());

@@ -55,7 +55,9 @@ class HandWritten : public testing::Test {
   static memcachedlock::RLock stranger(
       const memcachedlock::MemcachedClient& client,
       std::chrono::milliseconds timeout = std::chrono::seconds(30)) {
-    return {client, "key", {.timeout = timeout, .owner = memcachedlock::OwnerId::unique()}};
+    return {client,
+            "key",
+            {.timeout = timeout, .renew = false, .owner = memcachedlock::OwnerId::unique()}};
   }
 
   Server server;
