@@ -78,7 +78,7 @@ std::string call_rlock_inside(World& world) {
   const auto key_fn = [&] { return world.keys(); };
   return call_wrapped(world, world.keys(), [&] {
     return mcl::with_rlock(world.client, key_fn, work_in(world),
-                           {.max_wait = world.options.max_wait})();
+                           {.renew = false, .max_wait = world.options.max_wait})();
   });
 }
 

@@ -130,7 +130,8 @@ void World::wait_in_thread() {
 }
 
 void World::wait_for_last_key(const mcl::MemcachedClient& by, mcl::Mode mode) try {
-  mcl::Lock lock(by, keys().back(), {.mode = mode, .majority = kind.options.majority});
+  mcl::Lock lock(by, keys().back(),
+                 {.renew = false, .mode = mode, .majority = kind.options.majority});
   if (lock.try_lock_for(8s)) handed_over_at = sim::now();
 } catch (const mcl::Error&) {  // The cell then shows no handoff.
 }

@@ -67,7 +67,9 @@ class World {
   void destroy_locks() { locks_.clear(); }
 
   /// Returns the options of an exclusive lock that competes with the measured one.
-  [[nodiscard]] mcl::LockOptions writer() const { return {.majority = kind.options.majority}; }
+  [[nodiscard]] mcl::LockOptions writer() const {
+    return {.renew = false, .majority = kind.options.majority};
+  }
   /// Starts another process, which holds the keys from the return of this function for `time`.
   sim::Process& hold_elsewhere(const Keys& held, const mcl::LockOptions& with, sim::Time time);
   /// Like hold_elsewhere(), for another thread of the measured process.

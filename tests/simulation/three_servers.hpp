@@ -14,7 +14,7 @@ class ThreeServers : public testing::Test {
  protected:
   ThreeServers() {
     const sim::Process first_use([this] {
-      mcl::MajorityLock lock(new_client(), "first");
+      mcl::MajorityLock lock(new_client(), "first", {.renew = false});
       lock.lock();
       sim::sleep(10s);
     });

@@ -135,7 +135,7 @@ TEST_F(Moving, LeavesNoRestartGuardAtANewServer) {
 // guard. Promise: the first mover waits again, so there is one holder.
 TEST_F(Moving, IsNotFinishedByAWaitFromBeforeARestart) {
   const std::string moving = moving_key(ab, abc);
-  const mcl::LockOptions options{.restart_guard = mcl::RestartGuard::off};
+  const mcl::LockOptions options{.renew = false, .restart_guard = mcl::RestartGuard::off};
   mcl::Lock first(mcl::MemcachedClient(ab), moving, options);
   ASSERT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), "first", options).try_lock());
   bool has_restarted = false;
@@ -221,7 +221,7 @@ TEST_F(Moving, AHolderThatRenewsKeepsTheLockThroughMoves) {
 TEST_F(Moving, AnExtensionLocksAtTheNewServerToo) {
   const mcl::MemcachedClient client(ab);
   const std::string moving = moving_key(ab, abc);
-  mcl::Lock lock(client, moving);
+  mcl::Lock lock(client, moving, {.renew = false});
   lock.lock();
   bool is_moved = false;
   const sim::Process mover([&] {
@@ -411,8 +411,8 @@ TEST_F(Moving, AnOutdatedListIsNoOutage) {
 TEST_F(Moving, WaitsForALeaseThatAnExtensionHasLengthened) {
   const mcl::MemcachedClient client(ab);
   const std::string moving = moving_key(ab, abc);
-  mcl::RLock outer(client, moving);
-  mcl::RLock inner(client, moving, {.timeout = 5min});
+  mcl::RLock outer(client, moving, {.renew = false});
+  mcl::RLock inner(client, moving, {.timeout = 5min, .renew = false});
   outer.lock();
   inner.lock();
   ASSERT_TRUE(inner.extend());
@@ -531,7 +531,7 @@ TEST_F(Moving, AMoveBackWaitsForCurrentLeases) {
   const std::string cd = c.address() + "," + d.address();
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), "key").try_lock());
   ASSERT_EQ(move(ab, cd), mcl::Moved::moved);
-  mcl::Lock one(mcl::MemcachedClient(cd), "key", {.timeout = 1min});
+  mcl::Lock one(mcl::MemcachedClient(cd), "key", {.timeout = 1min, .renew = false});
   ASSERT_TRUE(one.try_lock());
   ASSERT_EQ(move(ab, ab), mcl::Moved::moved);
   EXPECT_FALSE(one.owns_lock());  // the move has waited for its lease
@@ -542,7 +542,7 @@ TEST_F(Moving, AMoveBackWaitsForCurrentLeases) {
 // run.
 TEST_F(Moving, AMoveWaitsForAForgetfulServersLeases) {
   const mcl::MemcachedClient client(a.address());
-  mcl::Lock one(client, "key");
+  mcl::Lock one(client, "key", {.renew = false});
   ASSERT_TRUE(one.try_lock());
   ASSERT_EQ(a.ask("delete memcachedlock:^server"), "DELETED\r\n");
   ASSERT_EQ(mcl::move_servers(client, ab), mcl::Moved::moved);
@@ -616,7 +616,7 @@ TEST_F(Moving, AMoveIsNotTakenBackWhileLeasesOfItsLastStepRun) {
   EXPECT_THROW((void)move(ab, first.address(), options), mcl::Unavailable);
   // It does not come back after the restart.
   mcl::Lock one(mcl::MemcachedClient(first.address()), moving,
-                {.restart_guard = mcl::RestartGuard::off});
+                {.renew = false, .restart_guard = mcl::RestartGuard::off});
   ASSERT_TRUE(one.try_lock());
   first.restart();
   if (sim::chance(0.5)) {  // a client has begun to restore the item, and has stalled

@@ -186,7 +186,7 @@ TEST_F(OneServerHangs, AWaitingSetDelaysNoKeysAtOtherServers) {
   const sim::Server& healthy = servers[&hanging == servers.data() ? 1 : 0];
   const std::string last = key_at(healthy, "z");
   const sim::Process holder = hold_elsewhere(last, 10s);
-  mcl::LockSet set(client, {key_at(hanging), last}, {.timeout = 4s});
+  mcl::LockSet set(client, {key_at(hanging), last}, {.timeout = 4s, .renew = false});
   auto waiting = acquire(set);
   sim::sleep(100ms);
   hang();

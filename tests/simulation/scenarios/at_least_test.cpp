@@ -109,7 +109,7 @@ TEST_F(AtLeast, AReleaseThatDidNotArriveKeepsItNoLongerThanAsked) {
 // as released.
 TEST_F(AtLeast, AReleaseJustBeforeItsEndCounts) {
   FaultProxy proxy(server.port());
-  mcl::Lock lock(mcl::MemcachedClient(proxy.address()), "key", {.at_least = 10s});
+  mcl::Lock lock(mcl::MemcachedClient(proxy.address()), "key", {.renew = false, .at_least = 10s});
   lock.lock();
   sim::sleep(10s - sim::between(1ms, 90ms));
   proxy.arm({.fault = FaultProxy::Fault::delay_reply, .pause = 100ms});

@@ -48,7 +48,7 @@ TEST_F(BestEffort, HasNoRestartGuard) {
 
 TEST_F(BestEffort, ARenewalReportsALossAndDoesNotReclaim) {
   mcl::Lock renewed(client, "key", {.renew = true});
-  mcl::Lock extended(client, "other");
+  mcl::Lock extended(client, "other", {.renew = false});
   renewed.lock();
   extended.lock();
   server.restart();
@@ -194,7 +194,7 @@ TEST_F(BestEffort, AtLeastOutlastsTheLeaseAndTheProcess) {
 TEST_F(BestEffort, TheTtlDoesNotDependOnTheServersClock) {
   for (const sim::Time skew : {-24h, 24h}) {
     sim::this_host().clock.wall = skew;
-    mcl::Lock lock(client, "key");
+    mcl::Lock lock(client, "key", {.renew = false});
     lock.lock();
     sim::sleep(90s);
     EXPECT_NE(record(), "");
@@ -204,7 +204,7 @@ TEST_F(BestEffort, TheTtlDoesNotDependOnTheServersClock) {
 }
 
 TEST_F(BestEffort, ALeaseThatStartsAsTheServerResumesHasOneHolder) {
-  mcl::Lock lock(client, "key", {.timeout = 5s});
+  mcl::Lock lock(client, "key", {.timeout = 5s, .renew = false});
   for (int round = 0; round < 10; ++round) {
     server.pause(55s);
     sim::sleep(54'800ms);
@@ -227,7 +227,7 @@ TEST_F(BestEffort, AnExpiryBeyondThirtyDaysIsAbsolute) {
 
 TEST_F(BestEffort, AClockThatIsTwoSecondsAheadShortensNoLeaseOfEitherMode) {
   for (const auto& holder : {client, mcl::MemcachedClient(server.address())}) {
-    mcl::Lock lock(holder, "key");
+    mcl::Lock lock(holder, "key", {.renew = false});
     for (int round = 0; round < 10; ++round) {
       sim::sleep(sim::between(100ms, 1s));
       lock.lock();

@@ -17,7 +17,8 @@ class CheckedRelease : public testing::TestWithParam<int> {
 
   /// Returns a set that has been held for `time`, and knows of a waiter for each key.
   mcl::LockSet hold_with_waiters(sim::Time time, const std::string& address) {
-    mcl::LockSet set(mcl::MemcachedClient(address, options), keys, {.timeout = 60s});
+    mcl::LockSet set(mcl::MemcachedClient(address, options), keys,
+                     {.timeout = 60s, .renew = false});
     set.lock();
     add_waiters();
     EXPECT_TRUE(set.extend());
@@ -134,7 +135,7 @@ TEST_P(CheckedRelease, AwaitsItsReadInBestEffortMode) {
 TEST_P(CheckedRelease, LeavesAForeignItemUnchangedAfterTheLease) {
   const mcl::MemcachedClient client(server.address(), {.connections = 1});
   for (const bool is_connection_busy : {false, true}) {
-    mcl::LockOptions lock_options{.timeout = 1s};
+    mcl::LockOptions lock_options{.timeout = 1s, .renew = false};
     // The restart watch would mark the lease as lost before the release could join a batch.
     if (is_connection_busy) lock_options.restart_guard = mcl::RestartGuard::off;
     mcl::LockSet set(client, keys, lock_options);

@@ -13,8 +13,9 @@ class ConnectTimeout : public testing::TestWithParam<bool> {
     EXPECT_TRUE(can_lock("first"));
     server.host().drops_syns = true;
   }
-  [[nodiscard]] bool can_lock(const std::string& key, const mcl::LockOptions& options = {}) const
-      try {
+  /// Uses a fixed lease by default, because renewal needs a connection of its own.
+  [[nodiscard]] bool can_lock(const std::string& key,
+                              const mcl::LockOptions& options = {.renew = false}) const try {
     return mcl::with_lock(
         client, key, [] { return true; }, options)();
   } catch (const mcl::Unavailable&) {
@@ -52,14 +53,14 @@ TEST_P(ConnectTimeout, IsRetriedJustAfterTheRetryOfAnotherThread) {
   for (const auto start : {0ms, 10ms, 190ms, 700ms}) {
     threads.emplace_back([this, start] {
       sim::sleep(start);
-      EXPECT_TRUE(
-          can_lock(std::to_string(start.count()), {.restart_guard = mcl::RestartGuard::off}));
+      EXPECT_TRUE(can_lock(std::to_string(start.count()),
+                           {.renew = false, .restart_guard = mcl::RestartGuard::off}));
     });
   }
 }
 
 TEST_P(ConnectTimeout, OfTheRestartWatchLeavesTheHolderItsConnection) {
-  mcl::Lock lock(client, "key");
+  mcl::Lock lock(client, "key", {.renew = false});
   lock.lock();
   sim::sleep(10s);
   EXPECT_EQ(lock.release(), mcl::Release::released);
@@ -78,7 +79,7 @@ TEST_P(ConnectTimeout, AtAHungServerIsNotRetried) {
 TEST_P(ConnectTimeout, IsNotRetriedIfTheOpenConnectionHasHungSinceAnEarlyResponse) {
   server.host().lag = 20ms;
   const std::jthread busy([this] {
-    while (can_lock("busy", {.restart_guard = mcl::RestartGuard::off})) continue;
+    while (can_lock("busy", {.renew = false, .restart_guard = mcl::RestartGuard::off})) continue;
   });
   const std::jthread hang([this] {
     sim::sleep(300ms);
@@ -180,7 +181,8 @@ TEST(ConnectionPool, ShrinksToOneConnectionAfterABurst) {
 TEST(StalledServer, IsNotAskedWhetherItHasExited) {
   sim::Server server;
   sim::set_name("locks", {server.ip()});
-  mcl::Lock lock(mcl::MemcachedClient("locks:" + std::to_string(server.port())), "key");
+  mcl::Lock lock(mcl::MemcachedClient("locks:" + std::to_string(server.port())), "key",
+                 {.renew = false});
   lock.lock();
   sim::sleep(2s);
   const long before = server.counted({"total_connections"});
@@ -191,7 +193,8 @@ TEST(StalledServer, IsNotAskedWhetherItHasExited) {
 
 TEST(ShortConnectTimeout, LetsAHolderReclaimSoonAfterTheHostIsReachable) {
   sim::Server server;
-  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.connect_timeout = 100ms}), "key");
+  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.connect_timeout = 100ms}), "key",
+                 {.renew = false});
   lock.lock();
   for (const sim::Time outage : {3000ms, 3500ms}) {
     sim::sleep(2s);

@@ -138,14 +138,14 @@ TEST_P(Contended, SetExtendsALeaseThatMaxHoldHasShortenedDuringItsWait) {
 
 TEST_P(Contended, SetThatWaitedLengthensAReenteredLease) {
   lock_elsewhere("b", 30ms);
-  mcl::RLock outer(client, "a", {.timeout = 10s});
+  mcl::RLock outer(client, "a", {.timeout = 10s, .renew = false});
   const std::lock_guard guard(outer);
   mcl::with_rlock(
       client,
       [] {
         return Keys{"a", "b"};
       },
-      [&] { EXPECT_GT(outer.remaining(), 29s); })();
+      [&] { EXPECT_GT(outer.remaining(), 29s); }, {.renew = false})();
 }
 
 TEST_P(Contended, KeysThatAreFreeAgainTakeOneRoundTrip) {
@@ -515,7 +515,7 @@ TEST_P(Contended, ConfirmationThatOvertakesTheReleaseOnlyRefreshesTheWait) {
   for (const std::chrono::milliseconds lease : {100ms, 2'000ms, 30'000ms, 30'001ms}) {
     FaultProxy proxy(server.port());
     mcl::Lock holder(Client(proxy.address(), {.operation_timeout = 20s, .best_effort = GetParam()}),
-                     "key");
+                     "key", {.renew = false});
     holder.lock();
     acquired_elsewhere = 0;
     bool is_released = false;

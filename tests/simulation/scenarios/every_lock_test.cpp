@@ -1,4 +1,5 @@
-// What all types of lock have in common, in a thread and on an event loop.
+// What all types of lock have in common, in a thread and on an event loop, and with fixed and
+// renewed leases.
 #include <cerrno>
 #include <shared_mutex>
 #include <vector>
@@ -20,6 +21,7 @@ struct Case {
   Class type;
   bool majority = false;
   bool is_on_loop = false;
+  bool renew = false;
 
   /// The last key is the one that a set acquires last.
   [[nodiscard]] std::vector<std::string> keys() const {
@@ -41,8 +43,11 @@ auto cases(bool (*fits)(const Case&)) {
                                    {"RLockWithMajority", Class::rlock, true},
                                    {"MajorityLock", Class::majority_lock, true},
                                    {"LockSetWithMajority", Class::lock_set, true}}) {
-    all.push_back({one.name + "InAThread", one.type, one.majority, false});
-    all.push_back({one.name + "OnALoop", one.type, one.majority, true});
+    for (const bool renew : {false, true}) {
+      const std::string name = (renew ? "Renewed" : "") + one.name;
+      all.push_back({name + "InAThread", one.type, one.majority, false, renew});
+      all.push_back({name + "OnALoop", one.type, one.majority, true, renew});
+    }
   }
   std::erase_if(all, std::not_fn(fits));
   return testing::ValuesIn(all);
@@ -90,6 +95,7 @@ class AnyLock {
     return *kept;
   }
   LockRef make(const Case& of, const mcl::MemcachedClient& client, mcl::LockOptions options) {
+    options.renew = of.renew;
     options.majority = of.majority && of.type != Class::majority_lock;
     const std::string key = of.keys().back();
     if (of.type == Class::lock) return keep(mcl::Lock(client, key, options));
@@ -209,6 +215,8 @@ TEST_P(EveryLock, RetriesOnlyUntilItsLimit) {
 class EveryLockInAThread : public EveryLock {};
 class EveryLockOnALoop : public EveryLock {};
 class EveryLockWithLockOptions : public EveryLock {};
+class EveryFixedLock : public EveryLock {};
+class EveryRenewedLock : public EveryLock {};
 
 INSTANTIATE_TEST_SUITE_P(, EveryLock, cases([](const Case&) { return true; }),
                          testing::PrintToStringParamName());
@@ -219,6 +227,10 @@ INSTANTIATE_TEST_SUITE_P(, EveryLockOnALoop, cases([](const Case& one) { return 
                          testing::PrintToStringParamName());
 INSTANTIATE_TEST_SUITE_P(, EveryLockWithLockOptions,
                          cases([](const Case& one) { return one.type != Class::zlock; }),
+                         testing::PrintToStringParamName());
+INSTANTIATE_TEST_SUITE_P(, EveryFixedLock, cases([](const Case& one) { return !one.renew; }),
+                         testing::PrintToStringParamName());
+INSTANTIATE_TEST_SUITE_P(, EveryRenewedLock, cases([](const Case& one) { return one.renew; }),
                          testing::PrintToStringParamName());
 
 TEST_P(EveryLock, HasOneHolderAmongThreadsAndProcesses) {
@@ -264,7 +276,7 @@ TEST_P(EveryLock, HoldsAllKeysUntilItsReleaseAndReportsEachOnce) {
   EXPECT_EQ(recorder->count(EventKind::contended) + recorder->count(EventKind::given_up), 0);
 }
 
-TEST_P(EveryLock, WaitsLongerThanItsLeaseAndThenHasAWholeOne) {
+TEST_P(EveryFixedLock, WaitsLongerThanItsLeaseAndThenHasAWholeOne) {
   const sim::Process holder = hold_last_key(25s);
   const AnyLock lock = make({.timeout = 10s});
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.acquire(); }), 24'990ms, 25'100ms));
@@ -347,7 +359,7 @@ TEST_P(EveryLockOnALoop, KeepsNothingIfAnAcquireIsAbandonedAtAnyStep) {
 
 TEST_P(EveryLockOnALoop, KeepsNothingIfAReleaseOrAnExtensionIsAbandonedAtAnyStep) {
   at_each_step([&](sim::Time delay) {
-    const AnyLock lock = make({.renew = sim::chance(0.5)});
+    const AnyLock lock = make();
     lock.acquire();
     const auto abandon = [&](const auto& started) {
       sim::sleep(delay / 2);
@@ -371,7 +383,7 @@ TEST_P(EveryLock, KeepsNothingIfTheServersAnswerTooLate) {
   EXPECT_EQ(own_entries(), 0);
 }
 
-TEST_P(EveryLock, BeginsANewLeaseByExtend) {
+TEST_P(EveryFixedLock, BeginsANewLeaseByExtend) {
   const AnyLock lock = make();
   lock.acquire();
   const auto tokens = lock.lease().fencing_tokens();
@@ -385,7 +397,7 @@ TEST_P(EveryLock, BeginsANewLeaseByExtend) {
   EXPECT_EQ(lock.lease().fencing_tokens(), tokens);
 }
 
-TEST_P(EveryLock, KeepsItsOldLeaseIfExtendIsNotAnswered) {
+TEST_P(EveryFixedLock, KeepsItsOldLeaseIfExtendIsNotAnswered) {
   const AnyLock lock = make();
   lock.acquire();
   pause_servers(10s);
@@ -396,7 +408,7 @@ TEST_P(EveryLock, KeepsItsOldLeaseIfExtendIsNotAnswered) {
   EXPECT_EQ(lock.release(), Release::released);
 }
 
-TEST_P(EveryLock, IsLostAtTheEndOfItsLease) {
+TEST_P(EveryFixedLock, IsLostAtTheEndOfItsLease) {
   const AnyLock lock = make();
   lock.acquire();
   const std::stop_token lost = lock.lease().lost();
@@ -411,8 +423,8 @@ TEST_P(EveryLock, IsLostAtTheEndOfItsLease) {
   EXPECT_TRUE(lock.acquire(5s));
 }
 
-TEST_P(EveryLock, IsRenewedUntilTheServersHang) {
-  const AnyLock lock = make({.timeout = 10s, .renew = true});
+TEST_P(EveryRenewedLock, IsRenewedUntilTheServersHang) {
+  const AnyLock lock = make({.timeout = 10s});
   lock.acquire();
   const std::stop_token lost = lock.lease().lost();
   sim::sleep(35s);
@@ -426,8 +438,8 @@ TEST_P(EveryLock, IsRenewedUntilTheServersHang) {
   EXPECT_EQ(recorder->count(EventKind::lost), keys);
 }
 
-TEST_P(EveryLock, CountsMaxHoldFromTheEndOfItsWaitOrFromExtend) {
-  const AnyLock lock = make({.timeout = 6s, .renew = true, .max_hold = 20s});
+TEST_P(EveryRenewedLock, CountsMaxHoldFromTheEndOfItsWaitOrFromExtend) {
+  const AnyLock lock = make({.timeout = 6s, .max_hold = 20s});
   for (const bool extends : {false, true}) {
     const sim::Process holder = hold_last_key(25s);
     lock.acquire();

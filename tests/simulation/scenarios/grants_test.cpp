@@ -108,7 +108,7 @@ TEST(Grant, ThatWasShortenedIsStillConfirmed) {
   mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
   first.lock();
   const sim::Process waiter([&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = false});
     lock.lock();
     sim::sleep(20s);
     EXPECT_EQ(lock.release(), mcl::Release::released);

@@ -39,7 +39,7 @@ TEST_F(HiddenLease, IsResumedAfterAStall) {
 }
 
 TEST_F(HiddenLease, IsResumedIfItBeganOnADatagramInAnOldRecord) {
-  mcl::Lock first(client, "key");
+  mcl::Lock first(client, "key", {.renew = false});
   first.lock();
   const sim::Process writer = start_writer([] { sim::this_process::pause(20s); });
   sim::sleep(25s);

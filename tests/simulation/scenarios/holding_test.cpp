@@ -133,7 +133,7 @@ TEST(Decorated, AZLockUnderALostOneRuns) {
     EXPECT_EQ(outer(0), before + 1);
   }
   // After the restart guard the owner can acquire locks as before.
-  mcl::RLock strict(client, "strict");
+  mcl::RLock strict(client, "strict", {.renew = false});
   strict.lock();
   mcl::ZLock<Conflict> lock(client, "key");
   lock.lock();

@@ -76,6 +76,7 @@ std::vector<LockKind> lock_kinds() {
   return {{"Lock", use_object<mcl::Lock>, {1, 1}, {2, 1}},
           {"RLock", use_object<mcl::RLock>, {1, 1}, {2, 1}},
           {"with_lock", locked({.renew = true}), {1, 1}, {2, 1}},
+          {"with_lock, fixed lease", locked({.renew = false}), {1, 1}, {2, 1}},
           {"semaphore", locked({.slots = 2}), {1, 1}, {2, 1}},
           {"with_zlock", zlocked({}), {1, 0}, {1, 0}},
           {"with_zlock, short timeout", zlocked({.timeout = 500ms}), {1, 0}, {1, 0}},
@@ -298,7 +299,7 @@ class PolledGrant : public testing::Test {
   }
 
   sim::Server server;
-  mcl::Lock holder{Client(server.address()), "key"};
+  mcl::Lock holder{Client(server.address()), "key", {.renew = false}};
   sim::Time first_lease{};
   const sim::Process waiter{[this] {
     sim::sleep(100ms);

@@ -228,7 +228,7 @@ class InnerGuardAtOneServer : public ThreeServers, public testing::WithParamInte
 
   void flush() const { (void)flushed.ask("flush_all"); }
   void lock_strictly(const std::string& key) const {
-    mcl::with_rlock(client, key, [] {})();
+    mcl::with_rlock(client, key, [] {}, {.renew = false})();
   }
   void under_set(const std::vector<std::string>& keys, const std::function<void()>& work) const {
     const auto keys_of_call = [&] { return keys; };
@@ -325,7 +325,7 @@ TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeas
       const auto inner = mcl::with_rlock(
           client, [&] { return keys; },
           [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); },
-          {.on_unavailable = mcl::OnUnavailable::retry});
+          {.renew = false, .on_unavailable = mcl::OnUnavailable::retry});
       const auto outer = [&] {
         sim::sleep(work);
         servers[0].pause(40s);
@@ -378,7 +378,7 @@ TEST_P(InnerGuardAtOneServer, GivesUpNoEntryThatAnotherThreadReliesOn) {
     const auto enter = [&] {
       sim::stall_at_step(step, 100ms);
       try {
-        mcl::with_rlock(client, after, work, {.owner = owner})();
+        mcl::with_rlock(client, after, work, {.renew = false, .owner = owner})();
       } catch (const mcl::LeaseLost&) {
         sim::count("a lease was given up while a level entered it");
       }

@@ -190,7 +190,7 @@ TEST_P(LaggingServer, NeitherDelaysAWaiterNorShortensItsLease) {
   for (const sim::Time wait : {150ms, awaited == 1 ? 2000ms : 250ms}) {
     block(awaited);
     std::jthread waiter([&] {
-      mcl::MajorityLock lock(client, "key", {.timeout = 5s});
+      mcl::MajorityLock lock(client, "key", {.timeout = 5s, .renew = false});
       lock.lock();
       EXPECT_GT(lock.remaining(), 4940ms);
       EXPECT_FALSE(is_locked_at(GetParam()));
@@ -215,7 +215,7 @@ TEST_P(LaggingServer, IsReleasedLast) {
 }
 
 TEST_P(LaggingServer, IsReleasedLastEvenIfItIsPartOfTheQuorum) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock_at_two_servers(lock);
   slow_down(100ms);
   const std::jthread next([&] {
@@ -226,7 +226,7 @@ TEST_P(LaggingServer, IsReleasedLastEvenIfItIsPartOfTheQuorum) {
 }
 
 TEST_P(LaggingServer, IsNotSkippedIfItIsPartOfTheQuorum) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock_at_two_servers(lock);
   sim::sleep(17s);
   reject_connections_briefly();
@@ -282,9 +282,9 @@ TEST_P(LaggingServer, DoesNotLoseAShortRenewedLeaseThatNeedsIt) {
 }
 
 TEST_P(LaggingServer, ShortensALeaseWithoutRenewalOnlyAsTheFirstServer) {
-  lock_once(mcl::MajorityLock(client, "key"));
+  lock_once(mcl::MajorityLock(client, "key", {.renew = false}));
   sick.pause(400ms);
-  mcl::MajorityLock lock(client, "key", {.timeout = 10s});
+  mcl::MajorityLock lock(client, "key", {.timeout = 10s, .renew = false});
   lock.lock();
   EXPECT_GT(lock.remaining(), GetParam() == 0 ? 9500ms : 9900ms);
 }
@@ -333,8 +333,9 @@ TEST_P(LaggingServer, ThatStallsRepeatedlyStillStoresTheThirdReplica) {
   const std::jthread stalling([&](const std::stop_token& stop) {
     for (; !stop.stop_requested(); sim::sleep(2300ms)) sick.pause(1600ms);
   });
-  mcl::MajorityLock early(client, "key", {.timeout = 8s, .mode = mcl::Mode::shared});
-  mcl::MajorityLock late(client, "key", {.timeout = 8s, .mode = mcl::Mode::shared});
+  mcl::MajorityLock early(client, "key",
+                          {.timeout = 8s, .renew = false, .mode = mcl::Mode::shared});
+  mcl::MajorityLock late(client, "key", {.timeout = 8s, .renew = false, .mode = mcl::Mode::shared});
   early.lock();
   for (const sim::Time began = sim::now(); sim::now() < began + 60s; sim::sleep(300ms)) {
     EXPECT_TRUE(early.extend());

@@ -82,7 +82,7 @@ TEST_F(Liveness, LocalWaitersShareAFailedRequest) {
 // Fault: a request fails at its short limit, and another client with a long limit waits behind it.
 // Promise: the other client does not share that failure.
 TEST_F(Liveness, AnotherClientsLimitIsNotShared) {
-  held_elsewhere({"key"});
+  held_elsewhere({"key"}, {.renew = false});
   const auto hasty = client();
   options.operation_timeout = 1min;
   const auto patient = client();
@@ -118,7 +118,7 @@ TEST_F(Liveness, AHungServerDelaysNoOtherServer) {
   }
   sim::sleep(10'010ms);  // both background threads for that server wait for an answer now
   EXPECT_EQ(recorder->count(Kind::extended), 1);
-  mcl::Lock here(other, "here");
+  mcl::Lock here(other, "here", {.renew = false});
   bool got_lock = false;
   mcl::detail::AsyncAcquire acquire(here, std::nullopt,
                                     [&](const std::exception_ptr&, bool held) { got_lock = held; });
@@ -445,7 +445,7 @@ TEST_F(Liveness, TheNextLocalWaiterHasItsOwnPauseAndItsOwnGuard) {
 // restart guard lets them, they hold the lock one at a time.
 TEST_F(Liveness, ThreadsThatWaitForTheGuardShareNoToken) {
   const auto shared = client();
-  held_elsewhere({"key"});
+  held_elsewhere({"key"}, {.renew = false});
   int inside = 0;
   std::vector<std::jthread> threads;
   for (int i = 0; i < 4; ++i) {
@@ -548,7 +548,7 @@ TEST_F(Liveness, ACallbackInTheBackgroundWaitsForNoLock) {
   held_elsewhere({"other"}, {.renew = true});
   const auto wants = std::make_shared<WantsALock>(client());
   options.observer = wants;
-  mcl::Lock lock(client(), "key");
+  mcl::Lock lock(client(), "key", {.renew = false});
   lock.lock();
   const auto lost = lock.lost();
   sim::sleep(29'510ms);

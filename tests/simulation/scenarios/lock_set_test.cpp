@@ -39,7 +39,7 @@ class Sets : public testing::Test {
 TEST_F(Sets, ALostKeyIsNotReportedAsReleased) {
   mcl::Lock other(client, "b", {.timeout = 1h});
   other.lock();
-  mcl::LockSet set(client, {"a", "b"});
+  mcl::LockSet set(client, {"a", "b"}, {.renew = false});
   std::thread waiter([&] {
     set.lock();
     EXPECT_EQ(set.release(), mcl::Release::released);
@@ -85,7 +85,7 @@ TEST_F(Sets, HoldTheKeysBeforeTheOneTheyWaitForAndNoOthers) {
   mcl::Lock other(client, "b", {.renew = true});
   other.lock();
   const sim::Process waiting([&] {
-    mcl::LockSet set(mcl::MemcachedClient(server.address()), {"c", "b", "a"});
+    mcl::LockSet set(mcl::MemcachedClient(server.address()), {"c", "b", "a"}, {.renew = false});
     set.lock();
     EXPECT_TRUE(sim::is_within(set.remaining(), 29s, 30s)) << "its leases are full";
     EXPECT_EQ(set.release(), mcl::Release::released);
@@ -101,7 +101,7 @@ TEST_F(Sets, HoldTheKeysBeforeTheOneTheyWaitForAndNoOthers) {
 }
 
 TEST_F(Sets, ReportALossThatNobodyAskedFor) {
-  mcl::LockSet set(client, {"a", "b"});
+  mcl::LockSet set(client, {"a", "b"}, {.renew = false});
   set.lock();
   sim::Time noticed{};
   const std::stop_callback on_loss(set.lost(), [&] { noticed = sim::now(); });
@@ -171,7 +171,7 @@ TEST_F(Sets, AFailedAcquireFreesKeysDespiteAHang) {
 }
 
 TEST_F(Sets, ALossIsReportedAfterAReentry) {
-  mcl::LockSet set(client, {"a", "b"}, {}, mcl::LockType::rlock);
+  mcl::LockSet set(client, {"a", "b"}, {.renew = false}, mcl::LockType::rlock);
   set.lock();
   const std::stop_token lost = set.lost();
   set.lock();
@@ -187,7 +187,7 @@ TEST_F(Sets, ALossIsReportedAfterAReentry) {
 TEST_F(Sets, CanBeReleasedWhileACallbackOfALossRuns) {
   std::mutex mutex;
   bool called = false;
-  mcl::LockSet set(client, {"a", "b"});
+  mcl::LockSet set(client, {"a", "b"}, {.renew = false});
   set.lock();
   const std::stop_callback on_loss(set.lost(), [&] {
     called = true;

@@ -19,9 +19,10 @@ class EveryLock : public testing::Test {
  protected:
   using AnyLock = typename Setting::AnyLock;
 
-  /// A lock with a client and an owner that no other lock of the test has.
+  /// A lock with a client and an owner that no other lock of the test has. By default, its lease
+  /// is not renewed.
   [[nodiscard]] AnyLock make(std::string_view key,
-                             typename OptionsOf<AnyLock>::Type options = {}) const {
+                             typename OptionsOf<AnyLock>::Type options = {.renew = false}) const {
     std::string addresses;
     for (const sim::Server& server : servers)
       addresses += (addresses.empty() ? "" : ",") + server.address();

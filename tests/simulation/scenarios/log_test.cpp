@@ -162,7 +162,7 @@ TEST_F(Log, DeadWaitersCostOneGraceTogether) {
 // Fault: a waiter has died. Promise: the waiters behind it remove its entry as soon as it has
 // expired.
 TEST_F(Log, ADeadWaiterIsRemovedOnceItHasExpired) {
-  mcl::Lock holder(other, "key");
+  mcl::Lock holder(other, "key", {.renew = false});
   holder.lock();
   append(" ?" + entry("dead.1", time_in(10)) + " ?" + entry("alive.1", time_in(3'600)));
   const std::jthread waiter([&] { lock_once(stranger(client)); });
@@ -193,7 +193,7 @@ TEST_F(Log, AHolderThatNeverConfirmedIsRemoved) {
 
 // Fault: a renewal arrives behind a later one. Promise: it does not shorten the lease.
 TEST_F(Log, ALateRenewalShortensNoLease) {
-  mcl::Lock holder(other, "key");
+  mcl::Lock holder(other, "key", {.renew = false});
   holder.lock();
   EXPECT_TRUE(holder.extend());
   append(" =" + token_of(holder) + ":" + time_in(-5));

@@ -10,13 +10,14 @@ namespace {
 /// The parameter says whether an event loop extends the set.
 class MajorityExtend : public SetFixture, public testing::WithParamInterface<bool> {
  protected:
-  MajorityExtend() { connect(client, {.majority = true}); }
+  MajorityExtend() { connect(client, {.renew = false, .majority = true}); }
 
   /// Locks keys whose replicas are on the servers 0 and 1, with the third one missing on server 2.
+  /// Renewal would add that replica.
   mcl::LockSet lock_set() {
     std::vector<std::string> keys;
     for (const std::string& row : rows(20)) keys.push_back(key_at(servers[0], row));
-    mcl::LockSet set(client, keys, {.majority = true});
+    mcl::LockSet set(client, keys, {.renew = false, .majority = true});
     set.lock();
     sim::sleep(10s);
     return set;
@@ -81,7 +82,8 @@ TEST_P(MajorityExtend, LeavesHalfOfAShortLeaseIfTheThirdServerHangs) {
 TEST_P(MajorityExtend, DoesNotCountAThirdServerThatHasJustRestarted) {
   mcl::LockSet set = lock_set();
   servers[2].restart();
-  for (int round = 0; round < 3; ++round, sim::sleep(2s)) connect(client, {.majority = true});
+  for (int round = 0; round < 3; ++round, sim::sleep(2s))
+    connect(client, {.renew = false, .majority = true});
   servers[1].stop();
   EXPECT_LT(time_to_fail(set), 20ms);
 }
@@ -121,7 +123,7 @@ TEST_F(MajorityExtendAtExit, DoesNotWaitForTheThirdReplica) {
     std::deque<mcl::LockSet> sets;
     for (const std::string& row : rows(20)) {
       const std::vector keys{key_at(servers[0], "a" + row), key_at(servers[2], "z" + row)};
-      sets.emplace_back(own, keys, mcl::LockOptions{.majority = true}).lock();
+      sets.emplace_back(own, keys, mcl::LockOptions{.renew = false, .majority = true}).lock();
       store(servers[2], "^2^" + keys[0], foreign_holder);
     }
     servers[1].stop();

@@ -274,7 +274,7 @@ TEST_F(Majority, IsLostWithTwoServers) {
 // Fault: the holder is warned that its lease ends, and works on. Promise: nobody else gets the lock
 // before that end.
 TEST_F(Majority, IsNotGivenAwayWithinItsLease) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock.lock();
   const sim::Time end = sim::now() + lock.remaining();
   const auto lost = lock.lost();
@@ -302,7 +302,7 @@ TEST_F(Majority, IsLostWhereItIsFreed) {
 }
 
 TEST_F(Majority, IsLostAtOnceIfAskedAfterItsLease) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock.lock();
   sim::sleep(lease);
   EXPECT_FALSE(lock.owns_lock());
@@ -509,7 +509,7 @@ TEST_F(Majority, IsHeldNoLongerThanItsLimit) {
 // extended at the other two.
 TEST_F(Majority, IsExtendedWithoutAServer) {
   const auto all = servers_in_order();
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   lock.lock();
   all[0]->stop();
   EXPECT_TRUE(lock.extend());
@@ -524,7 +524,7 @@ TEST_F(Majority, IsRenewedIfAnInnerLevelAsks) {
     sim::sleep(2 * lease);
     return held.owns_lock();
   };
-  EXPECT_TRUE(reentrant(outer)());
+  EXPECT_TRUE(reentrant(outer, {.renew = false})());
 }
 
 // Fault: two servers are lost under the outer level. Promise: no inner level runs.

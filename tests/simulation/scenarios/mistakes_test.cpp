@@ -28,7 +28,7 @@ class Mistakes : public ThreeServers {
   template <class AnyLock>
   void after_missed_unlock(const std::function<void(AnyLock&)>& use) const {
     for (const bool has_thread_exited : {false, true}) {
-      AnyLock lock(plain, "key");
+      AnyLock lock(plain, "key", {.renew = false});
       const auto slow_round = [&] {
         lock.lock();
         sim::sleep(2min);
@@ -44,7 +44,8 @@ class Mistakes : public ThreeServers {
 
 TEST_F(Mistakes, ACheckOfLostKeepsTheWarningAtUnlock) {
   for (const bool majority : {false, true}) {
-    mcl::Lock lock(plain, majority ? "replicated" : "plain", {.majority = majority});
+    mcl::Lock lock(plain, majority ? "replicated" : "plain",
+                   {.renew = false, .majority = majority});
     lock.lock();
     EXPECT_FALSE(lock.lost().stop_requested());
     sim::sleep(1min);
@@ -143,8 +144,8 @@ TEST_F(Mistakes, NestedZLockGuardsAndAnUnusableKeyAreNotBlamed) {
 }
 
 TEST_F(Mistakes, AWaitForItselfDoesNotAdviseRenewal) {
-  const auto inner = mcl::with_lock(plain, "key", do_nothing);
-  EXPECT_THROW(mcl::with_lock(plain, "key", inner)(), mcl::LeaseLost);
+  const auto inner = mcl::with_lock(plain, "key", do_nothing, {.renew = false});
+  EXPECT_THROW(mcl::with_lock(plain, "key", inner, {.renew = false})(), mcl::LeaseLost);
   const std::string log = take_log();
   EXPECT_TRUE(contains(log, "has expired"));
   EXPECT_FALSE(contains(log, "with renew"));
@@ -261,7 +262,7 @@ TEST_F(Mistakes, AMinimumLockTimeIsSilent) {
 }
 
 TEST_F(Mistakes, AnExpiredHolderInThisProcessIsNotAlsoCalledSlow) {
-  mcl::Lock lock(plain, "key", {.timeout = 60s});
+  mcl::Lock lock(plain, "key", {.timeout = 60s, .renew = false});
   lock.lock();
   std::jthread(mcl::with_lock(plain, "key", do_nothing, 2s)).join();
   const std::string log = take_log();
@@ -299,10 +300,11 @@ TEST_F(Mistakes, ANestedWaitGetsOneWarningThatNamesBothScopes) {
 TEST_F(Mistakes, ADeadlockLateInTheLeaseDoesNotAdviseRenewal) {
   std::string errors;
   const auto lock_both = [&](const char* first, const char* second) {
-    errors += message_of<mcl::LeaseLost>(mcl::with_lock(plain, first, [&] {
+    const auto work = [&] {
       sim::sleep(25s);
-      mcl::with_lock(plain, second, do_nothing)();
-    }));
+      mcl::with_lock(plain, second, do_nothing, {.renew = false})();
+    };
+    errors += message_of<mcl::LeaseLost>(mcl::with_lock(plain, first, work, {.renew = false}));
   };
   std::jthread other(lock_both, "a", "b");
   lock_both("b", "a");
@@ -313,12 +315,14 @@ TEST_F(Mistakes, ADeadlockLateInTheLeaseDoesNotAdviseRenewal) {
 
 TEST_F(Mistakes, AShortNestedWaitIsNotBlamedForSlowWork) {
   for (const auto work_before_wait : {0s, 31s}) {
-    const auto call = mcl::with_lock(plain, "outer", [&] {
-      sim::sleep(work_before_wait);
-      const auto holder = hold_elsewhere("inner", 1s);
-      mcl::with_lock(plain, "inner", do_nothing)();
-      sim::sleep(31s - work_before_wait);
-    });
+    const auto call = mcl::with_lock(plain, "outer",
+                                     [&] {
+                                       sim::sleep(work_before_wait);
+                                       const auto holder = hold_elsewhere("inner", 1s);
+                                       mcl::with_lock(plain, "inner", do_nothing)();
+                                       sim::sleep(31s - work_before_wait);
+                                     },
+                                     {.renew = false});
     EXPECT_TRUE(contains(message_of<mcl::LeaseLost>(call), "or set renew"));
   }
 }
@@ -332,7 +336,7 @@ TEST_F(Mistakes, ARenewedZLockIsToldToShortenItsMaxHold) {
 }
 
 TEST_F(Mistakes, ErrorsAndWarningsNameTheScope) {
-  const mcl::LockOptions options{.scope = "a\nb", .max_wait = 1s};
+  const mcl::LockOptions options{.renew = false, .scope = "a\nb", .max_wait = 1s};
   const auto names_scope = [](const std::string& text) {
     return contains(text, R"x((scope "a\x0ab"))x");
   };

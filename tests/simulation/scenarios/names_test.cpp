@@ -40,7 +40,7 @@ TEST_F(Names, NeedNoDefaultPort) {
 
 TEST_F(Names, ThatGainAnAddressCauseNoExtraProbes) {
   sim::set_name(name, {second.ip()});
-  mcl::Lock held = new_lock();
+  mcl::Lock held = new_lock({.renew = false});
   held.lock();
   sim::sleep(1s);
   sim::set_name(name, {first.ip(), second.ip()});
@@ -362,7 +362,7 @@ TEST(NewMarks, WaitForTheLeaseOfASuspendedHolder) {
   sim::set_name("other.test", {first.ip()});
   sim::Time until{};
   const sim::Process holder([&] {
-    mcl::Lock lock(mcl::MemcachedClient("one.test,other.test"), "key");
+    mcl::Lock lock(mcl::MemcachedClient("one.test,other.test"), "key", {.renew = false});
     lock.lock();
     until = sim::now() + lock.remaining();
     sim::this_process::pause(40s);

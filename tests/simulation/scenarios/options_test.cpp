@@ -33,7 +33,7 @@ TEST_F(LeaseOptions, TheOwnerOfAPlainLockForbidsNothing) {
 }
 
 TEST_F(LeaseOptions, AnExtensionKeepsTheMaxHoldOfAnInnerLevel) {
-  mcl::RLock outer(client, "key");
+  mcl::RLock outer(client, "key", {.renew = false});
   mcl::RLock inner(client, "key", {.renew = true, .max_hold = 60s});
   outer.lock();
   inner.lock();
@@ -46,7 +46,7 @@ TEST_F(LeaseOptions, AnExtensionKeepsTheMaxHoldOfAnInnerLevel) {
 }
 
 TEST_F(LeaseOptions, MaxHoldWithoutRenewEndsNoInnerLevel) {
-  mcl::RLock outer(client, "key", {.max_hold = 60s});
+  mcl::RLock outer(client, "key", {.renew = false, .max_hold = 60s});
   mcl::RLock inner(client, "key", {.renew = true});
   outer.lock();
   inner.lock();
@@ -70,7 +70,7 @@ TEST_F(LeaseOptions, ALongerLeaseOutlastsAMove) {
 TEST_F(LeaseOptions, ARenewalDuringAMoveKeepsALongerLease) {
   const sim::Server next;
   mcl::RLock outer(client, "key", {.timeout = 3s, .renew = true});
-  mcl::RLock inner(client, "key", {.timeout = 60s});
+  mcl::RLock inner(client, "key", {.timeout = 60s, .renew = false});
   outer.lock();
   inner.lock();
   EXPECT_TRUE(inner.extend());
@@ -84,8 +84,8 @@ TEST_F(LeaseOptions, ARenewalDuringAMoveKeepsALongerLease) {
 }
 
 TEST_F(LeaseOptions, AFailedReleaseIsRetriedThroughoutALongerLease) {
-  mcl::RLock outer(client, "key", {.timeout = 3s});
-  mcl::RLock inner(client, "key", {.timeout = 5min});
+  mcl::RLock outer(client, "key", {.timeout = 3s, .renew = false});
+  mcl::RLock inner(client, "key", {.timeout = 5min, .renew = false});
   outer.lock();
   inner.lock();
   EXPECT_TRUE(inner.extend());

@@ -14,11 +14,13 @@ using std::chrono::steady_clock;
 class Outcomes : public testing::TestWithParam<std::string> {
  protected:
   Outcomes() {
-    const mcl::LockOptions options{.max_wait = 10s};
+    const mcl::LockOptions options{.renew = false, .max_wait = 10s};
     mcl::ZLockOptions soft{.max_wait = 10s};
     if (GetParam() == "zlock_outside") soft.transaction = mcl::Transaction::outside;
     const std::vector<std::string> keys{"a", "key"};
-    const auto make_lock = [this](const std::string& key) { return mcl::Lock(client, key); };
+    const auto make_lock = [this](const std::string& key) {
+      return mcl::Lock(client, key, {.renew = false});
+    };
     const auto run = [this] { return ++runs, work(), 7; };
     if (GetParam() == "lock") use(mcl::with_lock(client, "key", run, options));
     if (GetParam() == "rlock") use(mcl::with_rlock(client, "key", run, options));

@@ -230,7 +230,7 @@ TEST_F(OuterTransactions, DeferTheirWaitsAgainAfterOneThatHasTimedOut) {
 
 TEST_F(OuterTransactions, ThatCatchTheConflictGetTheLockAtTheirSecondTry) {
   const auto client = new_client();
-  mcl::Lock holder(client, "b", {.timeout = 1s});
+  mcl::Lock holder(client, "b", {.timeout = 1s, .renew = false});
   holder.lock();
   int attempts = 0;
   mcl::run_transaction<Work>(rows, [&](Work& work) {
@@ -243,7 +243,7 @@ TEST_F(OuterTransactions, ThatCatchTheConflictGetTheLockAtTheirSecondTry) {
 
 TEST_F(OuterTransactions, ReserveNoKeyOfAnotherOwner) {
   const auto client = new_client();
-  mcl::Lock holder(client, "c", {.timeout = 1s});
+  mcl::Lock holder(client, "c", {.timeout = 1s, .renew = false});
   holder.lock();
   const mcl::OwnerId request = mcl::OwnerId::unique();
   mcl::DeferredWaits waits;
@@ -262,7 +262,7 @@ TEST_F(OuterTransactions, ReserveNoKeyOfAnotherOwner) {
 
 TEST_F(OuterTransactions, LeaveOnlyTheAwaitedLockReservedAfterTheLastAttempt) {
   const auto client = new_client();
-  mcl::Lock holder(client, "b", {.timeout = 1s});
+  mcl::Lock holder(client, "b", {.timeout = 1s, .renew = false});
   holder.lock();
   EXPECT_THROW(mcl::run_transaction<Work>(
                    rows, [&](Work& work) { write(client, work, "ab"); }, 1),
@@ -274,7 +274,7 @@ TEST_F(OuterTransactions, LeaveOnlyTheAwaitedLockReservedAfterTheLastAttempt) {
 
 TEST_F(OuterTransactions, WaitInTheCallWithoutDeferredWaits) {
   const auto client = new_client();
-  mcl::Lock holder(client, "b", {.timeout = 5s});
+  mcl::Lock holder(client, "b", {.timeout = 5s, .renew = false});
   holder.lock();
   Work work(rows);
   EXPECT_TRUE(sim::is_within(

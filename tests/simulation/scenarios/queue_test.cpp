@@ -166,7 +166,7 @@ TEST_P(Queue, AnotherServerNameStillGetsTheLock) {
 // gets the lock.
 TEST_P(Queue, AHolderThatLosesItLeavesItToTheNext) {
   const auto shared = client();
-  mcl::Lock holder(shared, "key");
+  mcl::Lock holder(shared, "key", {.renew = false});
   holder.lock();
   std::jthread waiter([&] {
     mcl::Lock lock(shared, "key");
@@ -308,7 +308,7 @@ TEST_P(Queue, AProcessThatIsNewPassesOnHowLongItIsHeld) {
 
 // Promise: waiters that expect a short hold do not poll all the time during a long one.
 TEST_P(Queue, LongHoldsCauseFewPolls) {
-  mcl::Lock holder(client(), "key");
+  mcl::Lock holder(client(), "key", {.renew = false});
   for (int i = 0; i < 20; ++i) {  // so that a short hold is usual
     holder.lock();
     holder.unlock();
@@ -325,7 +325,7 @@ TEST_P(Queue, LongHoldsCauseFewPolls) {
 
 // Promise: the next waiter polls at least every 250 ms, even with an `interval` of an hour.
 TEST_P(Queue, TheNextWaiterPollsFrequently) {
-  mcl::Lock holder(client(), "key");
+  mcl::Lock holder(client(), "key", {.renew = false});
   holder.lock();
   const sim::Process waiter = enqueue({}, {.interval = 1h});
   for (int i = 0; i < 40; ++i) EXPECT_GT(commands_in(longest_pause + 1ms), 0) << i;

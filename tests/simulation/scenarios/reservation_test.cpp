@@ -29,7 +29,7 @@ class Reservation : public testing::Test {
 
 // Promise: an inner lock may turn on the renewal, although the outermost did not.
 TEST_F(Reservation, AnInnerLevelMayRenew) {
-  mcl::RLock outer(client, "key");
+  mcl::RLock outer(client, "key", {.renew = false});
   outer.lock();
   mcl::RLock inner(client, "key", {.renew = true});
   inner.lock();
@@ -41,7 +41,7 @@ TEST_F(Reservation, AnInnerLevelMayRenew) {
 
 // Fault: an inner lock that turned on the renewal hangs. Promise: its max_hold ends the renewal.
 TEST_F(Reservation, AnInnerLevelMayLimitItsRenewal) {
-  mcl::RLock outer(client, "key");
+  mcl::RLock outer(client, "key", {.renew = false});
   outer.lock();
   mcl::RLock inner(client, "key", {.renew = true, .max_hold = 65s});
   inner.lock();

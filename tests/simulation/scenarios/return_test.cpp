@@ -133,19 +133,19 @@ TEST_P(ReturnOf, IsReportedAsALossIfItIsTooLate) {
   is_done = true;
 }
 
-INSTANTIATE_TEST_SUITE_P(Modes, ReturnOf,
-                         testing::Values(Mode{"Exclusive", {}, 1},
-                                         Mode{"Renewed", {.renew = true}, 1},
-                                         Mode{"Readers", {.mode = mcl::Mode::shared}, 5},
-                                         Mode{"Slots", {.renew = true, .slots = 3}, 3}),
-                         testing::PrintToStringParamName());
+INSTANTIATE_TEST_SUITE_P(
+    Modes, ReturnOf,
+    testing::Values(Mode{"Exclusive", {.renew = false}, 1}, Mode{"Renewed", {.renew = true}, 1},
+                    Mode{"Readers", {.renew = false, .mode = mcl::Mode::shared}, 5},
+                    Mode{"Slots", {.renew = true, .slots = 3}, 3}),
+    testing::PrintToStringParamName());
 
 TEST_F(Return, TakesATenthOfASecondAndKeepsTheRestOfTheLease) {
   const auto recorder = std::make_shared<Recorder>();
   const auto shared = client({.observer = recorder});
   std::deque<mcl::Lock> locks;
   for (int number = 0; number < 100; ++number)
-    locks.emplace_back(shared, std::to_string(number)).lock();
+    locks.emplace_back(shared, std::to_string(number), mcl::LockOptions{.renew = false}).lock();
   sim::sleep(sim::between(5s, 10s));
   const auto left = locks.back().remaining();
   server.restart();
@@ -192,9 +192,10 @@ TEST_F(Return, IsNotSpoiledByClientsThatDoNotPause) {
 }
 
 TEST_F(Return, OfAReaderMakesTheItemLastForItsLease) {
-  const sim::Process brief = holder({.mode = mcl::Mode::shared}, mcl::Release::lost);
+  const sim::Process brief =
+      holder({.renew = false, .mode = mcl::Mode::shared}, mcl::Release::lost);
   const sim::Process lasting =
-      holder({.timeout = 1h, .mode = mcl::Mode::shared}, mcl::Release::released);
+      holder({.timeout = 1h, .renew = false, .mode = mcl::Mode::shared}, mcl::Release::released);
   lasting.pause(500ms);
   server.restart();
   sim::sleep(9min);
@@ -303,7 +304,7 @@ TEST_F(Return, DoesNotHideALaterFlush) {
 }
 
 TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
-  mcl::Lock lock(client(), "key");
+  mcl::Lock lock(client(), "key", {.renew = false});
   lock.lock();
   sim::sleep(1s);
   const long before = server.counted({"cmd_get", "cmd_set", "total_connections"});
@@ -418,7 +419,8 @@ TEST_F(MajorityReturn, OutlastsTheRestartOfAllServers) {
 TEST_F(MajorityReturn, AReaderJoinsOneThatHasAcquiredTheReplicaSince) {
   const std::string key = key_at(servers[0]);
   sim::Process slow([&] {
-    mcl::Lock lock(new_client(), key, {.mode = mcl::Mode::shared, .majority = true});
+    mcl::Lock lock(new_client(), key,
+                   {.renew = false, .mode = mcl::Mode::shared, .majority = true});
     lock.lock();
     sim::sleep(10s);
     EXPECT_TRUE(lock.owns_lock());

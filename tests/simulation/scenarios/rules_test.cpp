@@ -55,7 +55,7 @@ TEST_F(Rules, ASilentWaiterThatIsGrantedTheLockKeepsItsGrace) {
 // it confirms before it relies on the grant, because any client may remove its entry.
 TEST_F(Rules, AGrantAfterTheEndOfAWaitIsConfirmedFirst) {
   FaultProxy proxy(server.port());
-  mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
+  mcl::Lock first(mcl::MemcachedClient(server.address()), "key", {.renew = false});
   first.lock();
   bool holds = false;
   const sim::Process waiter([&] {
@@ -111,7 +111,8 @@ TEST_F(Rules, ATokenIsFromOneStartOfTheServer) {
 TEST_F(Rules, AReturnAfterTheLeaseDoesNotCount) {
   bool is_overtaken = false;
   FaultProxy proxy(server.port());
-  mcl::Lock lock(mcl::MemcachedClient(proxy.address(), {.operation_timeout = 1min}), "key");
+  mcl::Lock lock(mcl::MemcachedClient(proxy.address(), {.operation_timeout = 1min}), "key",
+                 {.renew = false});
   lock.lock();
   proxy.follow([&, end = sim::now() + 30s](const std::string& request) {
     if (request.starts_with("add memcachedlock:key") && !std::exchange(is_overtaken, true)) {
@@ -174,7 +175,7 @@ TEST_F(Rules, AShortenedEndLeavesAnUnconfirmedHolderItsGrace) {
   first.lock();
   sim::Time until{};
   const sim::Process waiter([&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = false});
     lock.lock();
     until = sim::now() + lock.lease().remaining();
     sim::this_process::pause(40s);
@@ -182,7 +183,7 @@ TEST_F(Rules, AShortenedEndLeavesAnUnconfirmedHolderItsGrace) {
   sim::sleep(1s + sim::between(500ms, 1s));
   const sim::Process other(
       [&] {
-        mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+        mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = false});
         EXPECT_FALSE(lock.try_lock());
         sim::await([&] { return until != 0s; });
         EXPECT_FALSE(lock.try_lock());

@@ -8,7 +8,7 @@
 namespace set_batches_test {
 namespace {
 
-const mcl::LockOptions majority{.majority = true};
+const mcl::LockOptions majority{.renew = false, .majority = true};
 const mcl::LockOptions reader{.mode = mcl::Mode::shared};
 const mcl::LockOptions semaphore{.slots = 2};
 
@@ -112,7 +112,7 @@ TEST_F(SetBatches, OneOfSeveralOverlappingMajoritySetsWinsWithoutTimeToWait) {
 
 TEST_F(SetBatches, AnUnbatchedSetExtendsItsFirstKeysWhileItAcquiresTheOthers) {
   sim::faults.latency = 5ms;
-  mcl::LockSet set(client, rows(100), {.timeout = 1s, .majority = true});
+  mcl::LockSet set(client, rows(100), {.timeout = 1s, .renew = false, .majority = true});
   EXPECT_TRUE(set.try_lock());
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
 }
@@ -636,7 +636,7 @@ TEST_F(SetBatches, AMajoritySetGetsFreeKeysAlthoughItsBatchExpiresDuringADiscove
   sim::faults.latency = 12ms;
   const std::vector keys{key_at(servers[0], "a"), key_at(servers[0], "b")};
   servers[0].ask("flush_all");
-  mcl::LockSet set(client, keys, {.timeout = 1s, .majority = true});
+  mcl::LockSet set(client, keys, {.timeout = 1s, .renew = false, .majority = true});
   EXPECT_TRUE(set.try_lock_for(500ms));
 }
 

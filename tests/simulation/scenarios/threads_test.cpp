@@ -31,11 +31,13 @@ class Proceeding : public testing::Test {
     constexpr auto proceed = mcl::OnUnavailable::proceed;
     constexpr auto off = mcl::RestartGuard::off;
     if constexpr (std::is_same_v<AnyLock, mcl::LockSet>) {
-      return AnyLock(client, {"a", "b"}, {.on_unavailable = proceed, .restart_guard = off});
+      return AnyLock(client, {"a", "b"},
+                     {.renew = false, .on_unavailable = proceed, .restart_guard = off});
     } else if constexpr (std::is_same_v<AnyLock, mcl::ZLock<Conflict>>) {
       return AnyLock(client, "key");
     } else {
-      return AnyLock(client, "key", {.on_unavailable = proceed, .restart_guard = off});
+      return AnyLock(client, "key",
+                     {.renew = false, .on_unavailable = proceed, .restart_guard = off});
     }
   }
 

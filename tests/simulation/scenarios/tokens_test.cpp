@@ -250,7 +250,8 @@ TEST_F(Tokens, AreNotKeptByALateExtensionAtTheNewServer) {
   bool holds = false;
   const sim::Process holder([&] {
     mcl::Lock lock(
-        mcl::MemcachedClient(old_list, {.connect_timeout = 5min, .operation_timeout = 5min}), key);
+        mcl::MemcachedClient(old_list, {.connect_timeout = 5min, .operation_timeout = 5min}), key,
+        {.renew = false});
     lock.lock();
     holds = true;
     sim::sleep(5s);

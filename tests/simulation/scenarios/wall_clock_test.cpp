@@ -17,7 +17,7 @@ class WallClock : public testing::TestWithParam<std::chrono::hours> {
 // Fault: the wall clock is set while a lock is held. Promise: leases and the restart guard take as
 // long as before, and fencing tokens rise.
 TEST_P(WallClock, DoesNotAffectLeases) {
-  mcl::Lock lock(client, "key");
+  mcl::Lock lock(client, "key", {.renew = false});
   lock.lock();
   const auto token = lock.fencing_token();
 
@@ -102,7 +102,7 @@ constexpr std::chrono::sys_days past_2038 = 2039y / 1 / 1;
 TEST(ServersClock, MayBePast2038) {
   const sim::Server server(started_on(past_2038));
   const mcl::MemcachedClient client(server.address());
-  mcl::Lock lock(client, "key");
+  mcl::Lock lock(client, "key", {.renew = false});
   EXPECT_TRUE(lock.try_lock());
   EXPECT_TRUE(lock.extend());
   EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
@@ -118,7 +118,7 @@ TEST(ServersClock, PastItNoLeaseIsShortenedByAnother) {
   const sim::Server server(started_on(past_2038));
   const auto client = [&] { return mcl::MemcachedClient(server.address()); };
   const auto owner = mcl::OwnerId::named("o");
-  mcl::RLock holder(client(), "key", {.owner = owner});
+  mcl::RLock holder(client(), "key", {.renew = false, .owner = owner});
   const auto outlasts = [&](std::function<void()> other_process) {
     sim::Process(std::move(other_process)).join();
     sim::sleep(holder.remaining() - 10ms);
@@ -127,7 +127,8 @@ TEST(ServersClock, PastItNoLeaseIsShortenedByAnother) {
   holder.lock();
   // Another member of the owner joins.
   EXPECT_TRUE(outlasts([&] {
-    EXPECT_TRUE(mcl::RLock(client(), "key", {.timeout = 300ms, .owner = owner}).try_lock());
+    EXPECT_TRUE(
+        mcl::RLock(client(), "key", {.timeout = 300ms, .renew = false, .owner = owner}).try_lock());
   }));
   // A waiter rewrites the record.
   std::string words;

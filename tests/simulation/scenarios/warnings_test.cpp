@@ -33,13 +33,13 @@ class Warnings : public ThreeServers {
 TEST_F(Warnings, NameALossUnderAGuardOrAtTheDestructor) {
   for (const bool majority : {false, true}) {
     {
-      mcl::LockSet set(plain, {"a", "b"}, {.majority = majority});
+      mcl::LockSet set(plain, {"a", "b"}, {.renew = false, .majority = majority});
       const std::lock_guard held(set);
       outlast_the_lease();
     }
     EXPECT_EQ(lines_said(), 2);
     {
-      mcl::RLock lock(plain, "key", {.majority = majority});
+      mcl::RLock lock(plain, "key", {.renew = false, .majority = majority});
       lock.lock();
       outlast_the_lease();
     }
@@ -212,7 +212,7 @@ TEST_F(Warnings, NameALossThatAWrapperDoesNotThrow) {
     outlast_the_lease();
     throw std::range_error("another error");
   };
-  EXPECT_THROW(mcl::with_lock(plain, "other", fail_late)(), std::range_error);
+  EXPECT_THROW(mcl::with_lock(plain, "other", fail_late, {.renew = false})(), std::range_error);
   EXPECT_TRUE(contains(said(), "was lost"));
 }
 
@@ -229,8 +229,8 @@ TEST_F(Warnings, NameTheLossOfAHolderThatNeverReleases) {
 }
 
 TEST_F(Warnings, LeaveALossToWhatReportsIt) {
-  EXPECT_THROW(mcl::with_lock(plain, key, outlast_the_lease)(), mcl::LeaseLost);
-  mcl::RLock lock(plain, "key");
+  EXPECT_THROW(mcl::with_lock(plain, key, outlast_the_lease, {.renew = false})(), mcl::LeaseLost);
+  mcl::RLock lock(plain, "key", {.renew = false});
   {
     const std::lock_guard held(lock);
     outlast_the_lease();
@@ -276,13 +276,12 @@ TEST_F(Warnings, NameAnOutageThatIsWaitedOut) {
 }
 
 TEST_F(Warnings, NameASelfWaitAtOnceAndInItsError) {
-  const auto inner = mcl::with_lock(plain, key, [] {});
-  const auto outer = mcl::with_lock(
-      plain,
-      [] {
-        return std::array{"a", "key"};
-      },
-      inner);
+  const auto inner = mcl::with_lock(plain, key, [] {}, {.renew = false});
+  const auto outer = mcl::with_lock(plain,
+                                    [] {
+                                      return std::array{"a", "key"};
+                                    },
+                                    inner, {.renew = false});
   std::string error;
   std::jthread caller([&] { error = message_of<mcl::LeaseLost>(outer); });
   sim::sleep(1s);
@@ -302,7 +301,7 @@ TEST_F(Warnings, NameASelfWaitThatTimesOut) {
 }
 
 TEST_F(Warnings, NameTheSelfWaitOfAReader) {
-  mcl::Lock outer(plain, "key");
+  mcl::Lock outer(plain, "key", {.renew = false});
   outer.lock_shared();
   EXPECT_FALSE(mcl::Lock(plain, "key").try_lock_for(10ms));
   EXPECT_TRUE(contains(said(), "exclusively from the start"));
@@ -357,16 +356,16 @@ TEST_F(Warnings, OfOneKindAreLimitedAndHideNoOther) {
   for (int number = 0; number < 100; ++number) mcl::Lock(plain, std::to_string(number)).unlock();
   EXPECT_EQ(lines_said(), 5);
   [[maybe_unused]] const mcl::Lock renewed(plain, "a", {.renew = true, .max_hold = 1h});
-  [[maybe_unused]] const mcl::Lock first(plain, "b", {.max_hold = 1h});
+  [[maybe_unused]] const mcl::Lock first(plain, "b", {.renew = false, .max_hold = 1h});
   EXPECT_TRUE(contains(said(), "max_hold has no effect on \"b\""));
   sim::sleep(2min);
-  [[maybe_unused]] const mcl::Lock second(plain, "c", {.max_hold = 1h});
+  [[maybe_unused]] const mcl::Lock second(plain, "c", {.renew = false, .max_hold = 1h});
   EXPECT_EQ(said(), "");
 }
 
 TEST_F(Warnings, GoToAnObserverInstead) {
   {
-    mcl::Lock lock(client, "key", {.max_hold = 1h});
+    mcl::Lock lock(client, "key", {.renew = false, .max_hold = 1h});
     const std::lock_guard held(lock);
     mcl::with_lock(client, key, [] {})();
   }

@@ -45,8 +45,8 @@ class WatchedLease : public HandWritten<sim::Server> {
 
 TEST_F(WatchedLease, ThatIsLengthenedBeforeAWaiterLastsItsNewLength) {
   const auto client = new_client();
-  mcl::RLock outer(client, "key", {.timeout = 200ms});
-  mcl::RLock inner(client, "key", {.timeout = 20s});
+  mcl::RLock outer(client, "key", {.timeout = 200ms, .renew = false});
+  mcl::RLock inner(client, "key", {.timeout = 20s, .renew = false});
   outer.lock();
   start({});
   inner.lock();
@@ -59,7 +59,7 @@ TEST_F(WatchedLease, IsBoundedAgainAfterItsHolderHasRewrittenIt) {
   const sim::Process holder([&] {
     const auto client = new_client();
     mcl::RLock outer(client, "key", {.timeout = 200ms, .renew = true});
-    mcl::RLock inner(client, "key", {.timeout = 1s});
+    mcl::RLock inner(client, "key", {.timeout = 1s, .renew = false});
     outer.lock();
     inner.lock();
     sim::await([&] { return sim::waiters(server) == 1; });
@@ -123,7 +123,7 @@ TEST_F(WatchedLease, OfADeadWaiterCostsNoLivingOneItsPlaceAfterAStall) {
 // The word of an unanswered extension raises COUNT, and makes the `cas` of the next one fail.
 TEST_F(WatchedLease, DoesNotCountFromALateWord) {
   mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 20ms}), "key",
-                 {.timeout = 1s});
+                 {.timeout = 1s, .renew = false});
   lock.lock();
   server.pause(30ms);
   EXPECT_THROW((void)lock.extend(), mcl::Unavailable);
@@ -142,7 +142,7 @@ TEST_F(WatchedLease, OfAThreadThatOverrunsEndsForEachThreadBehindIt) {
   std::vector<std::jthread> threads(4);
   for (auto& thread : threads) {
     thread = std::jthread([&] {
-      mcl::Lock lock(client, "key", {.timeout = 200ms, .interval = 10s});
+      mcl::Lock lock(client, "key", {.timeout = 200ms, .interval = 10s, .renew = false});
       lock.lock();
       grants.push_back(sim::now());
       sim::sleep(10s);

@@ -37,7 +37,8 @@ class WholeLease : public ThreeServers {
   /// Returns the way of a `with_rlock` inside a `with_zlock` of the same key.
   [[nodiscard]] static Way inside(const mcl::ZLockOptions& outer) {
     return [outer](const auto& own, const Work& work) {
-      mcl::with_zlock<Conflict>(own, "key", mcl::with_rlock(own, "key", work), outer)();
+      mcl::with_zlock<Conflict>(own, "key", mcl::with_rlock(own, "key", work, {.renew = false}),
+                                outer)();
     };
   }
 
@@ -47,6 +48,7 @@ class WholeLease : public ThreeServers {
 TEST_F(WholeLease, FollowsAWaitInEachMode) {
   for (const mcl::LockOptions& options :
        std::vector<mcl::LockOptions>{{},
+                                     {.renew = false},
                                      {.on_unavailable = mcl::OnUnavailable::proceed},
                                      {.mode = mcl::Mode::shared},
                                      {.slots = 2}}) {
@@ -109,7 +111,7 @@ TEST_F(WholeLease, IsMadeAgainForEachLevelThatEntersAnAgedSoftOne) {
   outer.lock();
   for (int level = 0; level < 3; ++level) {
     sim::sleep(20s);
-    EXPECT_GT(mcl::with_rlock(client, "key", remaining)(), whole);
+    EXPECT_GT(mcl::with_rlock(client, "key", remaining, {.renew = false})(), whole);
   }
 }
 
@@ -142,7 +144,7 @@ TEST_F(WholeLease, OfAnUncontendedSetIsNotUsedUpByASlowServer) {
 }
 
 TEST_F(WholeLease, OfAMajorityIsNotUsedUpByAServerThatHangs) {
-  mcl::MajorityLock lock(client, "key");
+  mcl::MajorityLock lock(client, "key", {.renew = false});
   for (sim::Server& hanging : servers) {
     lock_once(mcl::MajorityLock(client, "key"));
     hanging.pause(5s);

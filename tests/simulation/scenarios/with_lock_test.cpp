@@ -64,14 +64,14 @@ TEST_F(Decorators, LockableWaitsNoLongerThanItsLimit) {
 }
 
 TEST_F(Decorators, LockableReportsALostLease) {
-  const auto write =
-      mcl::with_lockable([&](const std::string& name) { return mcl::Lock(client, name); }, key,
-                         [](const mcl::Lease& lease) {
-                           sim::sleep(29s);
-                           EXPECT_TRUE(lease.owns_lock());
-                           sim::sleep(1s);
-                           EXPECT_FALSE(lease.owns_lock());
-                         });
+  const auto write = mcl::with_lockable(
+      [&](const std::string& name) { return mcl::Lock(client, name, {.renew = false}); }, key,
+      [](const mcl::Lease& lease) {
+        sim::sleep(29s);
+        EXPECT_TRUE(lease.owns_lock());
+        sim::sleep(1s);
+        EXPECT_FALSE(lease.owns_lock());
+      });
   EXPECT_THROW(write(), mcl::LeaseLost);
 }
 

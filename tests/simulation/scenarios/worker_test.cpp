@@ -254,7 +254,7 @@ TEST_F(Worker, EndedByACallbackOfAnotherLockWaitsForItsFunction) {
     work(stop);
     sim::sleep(5s);
   });
-  mcl::Lock other(client, "other");
+  mcl::Lock other(client, "other", {.renew = false});
   other.lock();
   sim::Time waited{};
   const std::stop_callback on_loss(other.lost(),

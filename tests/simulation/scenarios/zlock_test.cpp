@@ -49,7 +49,7 @@ TEST_F(Outside, AReservationThatIsNotUsedRunsOut) {
 
 TEST_F(Outside, AConflictWithoutMessageCanBeThrown) {
   struct Silent {};
-  mcl::Lock holder(client, "key");
+  mcl::Lock holder(client, "key", {.renew = false});
   holder.lock();
   EXPECT_THROW(mcl::with_zlock<Silent>(
                    client, key, [] {}, options)(),

@@ -118,6 +118,7 @@ class ManyClients {
     return mcl::Lock(mcl::MemcachedClient(world_.list, {.restart_window = restart_pause}),
                      fmt::format("own-{}", key),
                      {.timeout = 1h,
+                      .renew = false,
                       .on_unavailable = mcl::OnUnavailable::retry,
                       .restart_guard = mcl::RestartGuard::pause});
   }
