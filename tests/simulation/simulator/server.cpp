@@ -115,6 +115,8 @@ std::string Server::execute(memcachedlock::model::Session& session, std::string&
 
 void Server::hide_settings() { store_->hide_settings(); }
 
+void Server::count_eviction() { store_->count("evictions"); }
+
 void Server::delay_after(std::string command, Time length) {
   after_command = [this, wanted = std::move(command), length](auto done, auto /*key*/) {
     if (done != wanted) return;

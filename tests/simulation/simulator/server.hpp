@@ -62,6 +62,8 @@ class Server {
   bool is_full = false;
   /// Refuses `stats settings` until the next start, as some managed services do.
   void hide_settings();
+  /// Reports an eviction in `stats`, as if another application's item had been evicted.
+  void count_eviction();
   /// Delays the connection that next sends this command, just after it.
   void delay_after(std::string command, Time length);
   /// Blocks until the server begins on a request, so that a fault can strike just then.

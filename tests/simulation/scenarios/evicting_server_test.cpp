@@ -1,0 +1,83 @@
+// A fail-closed lock refuses a server that has evicted items.
+#include <mutex>
+
+#include "scenario.hpp"
+#include "support/contains.hpp"
+#include "support/lock_types.hpp"
+#include "support/message_of.hpp"
+#include "three_servers.hpp"
+
+namespace evicting_server_test {
+namespace {
+
+void do_nothing() {}
+
+class EvictingServer : public ThreeServers {
+ protected:
+  /// A running client sees an eviction at its next periodic reading of the server's statistics.
+  static void evict(sim::Server& server) {
+    server.count_eviction();
+    sim::sleep(21s);
+  }
+
+  const std::string key = key_at(servers[0]);
+};
+
+TEST_F(EvictingServer, IsRefusedAndKeepsNoEntry) {
+  evict(servers[0]);
+  const std::string error = message_of<mcl::ServerError>(mcl::with_lock(client, key, do_nothing));
+  for (const char* const part :
+       {"has evicted items", "-M", "ClientOptions::best_effort", "MEMCACHEDLOCK_BEST_EFFORT=on"})
+    EXPECT_TRUE(contains(error, part));
+  sim::sleep(100ms);
+  EXPECT_FALSE(mcl::inspect(client, key));
+  EXPECT_TRUE(mcl::Lock(client, key_at(servers[1])).try_lock());
+}
+
+TEST_F(EvictingServer, LetsAHolderRenewReenterAndReleaseButRefusesAWaiter) {
+  const auto holder = mcl::with_rlock(client, key, [&] {
+    evict(servers[0]);
+    sim::Process([&] {
+      const auto waiter = mcl::with_lock(new_client(), key, do_nothing);
+      EXPECT_THROW(waiter(), mcl::ServerError);
+    }).join();
+    sim::sleep(2min);
+    mcl::with_rlock(client, key, do_nothing)();
+  });
+  EXPECT_NO_THROW(holder());
+}
+
+TEST_F(EvictingServer, ServesFailOpenLocksButNoFailClosedHoldInside) {
+  evict(servers[0]);
+  mcl::RLock fail_open(client, key, {.on_unavailable = mcl::OnUnavailable::proceed});
+  fail_open.lock();
+  EXPECT_EQ(fail_open.release(), mcl::Release::released);
+  mcl::with_zlock<Conflict>(client, key, [&] {
+    EXPECT_THROW(mcl::with_rlock(client, key, do_nothing)(), mcl::ServerError);
+  })();
+  EXPECT_EQ(recorder->count(mcl::EventKind::proceeded_unlocked), 0);
+}
+
+TEST_F(EvictingServer, ServesBestEffortClients) {
+  evict(servers[0]);
+  EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(list, {.best_effort = true}), key).try_lock());
+}
+
+TEST_F(EvictingServer, IsUsedAgainAfterARestart) {
+  evict(servers[0]);
+  const auto call = mcl::with_lock(client, key, do_nothing);
+  EXPECT_THROW(call(), mcl::ServerError);
+  servers[0].restart();
+  EXPECT_NO_THROW(call());
+}
+
+TEST_F(EvictingServer, DoesNotCountTowardAQuorum) {
+  const auto call = mcl::with_lock(client, key, do_nothing, {.majority = true});
+  evict(servers[0]);
+  EXPECT_NO_THROW(call());
+  evict(servers[1]);
+  EXPECT_TRUE(contains(message_of<mcl::ServerError>(call), "has evicted items"));
+}
+
+}  // namespace
+}  // namespace evicting_server_test

@@ -1,0 +1,96 @@
+// How long a client waits at a server that it has not used before (PROTOCOL.md, "Rules of
+// restarts").
+
+#include "scenario.hpp"
+#include "support/contains.hpp"
+
+namespace new_client_test {
+namespace {
+
+void do_nothing() {}
+
+sim::Time time_of_first_lock(const sim::Server& server, const mcl::LockOptions& options = {}) {
+  const mcl::MemcachedClient client(server.address());
+  return sim::time_of(mcl::with_lock(client, "key", do_nothing, options));
+}
+
+class NewClient : public testing::Test {
+ protected:
+  sim::Server server{{.ip = "10.0.0.1"}};
+};
+
+TEST_F(NewClient, WaitsForAHolderThatIsCutOffFromTheRestartedServer) {
+  bool is_working = false;
+  const sim::Process holder([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    lock.lock();
+    is_working = true;
+    sim::await([&] { return !lock.owns_lock(); });
+    is_working = false;
+  });
+  sim::await([&] { return is_working; });
+  sim::partition(&holder.host(), &server.host());
+  sim::chance(0.5) ? server.restart() : (void)server.ask("flush_all");
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 30s, 31s));
+  EXPECT_FALSE(is_working);
+}
+
+TEST_F(NewClient, WaitsOnlyUntilTheServerHasRunForTheWindow) {
+  server.restart();
+  sim::sleep(20s);
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 10s, 12'500ms));
+}
+
+TEST_F(NewClient, DoesNotWaitAtAServerThatHasRunForLonger) {
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 0s, 50ms));
+}
+
+TEST_F(NewClient, CountsFromAFlushThatTheStatisticsNoLongerShow) {
+  server.restart();
+  sim::sleep(40s);
+  (void)server.ask("flush_all");
+  (void)server.ask("stats reset");
+  sim::sleep(10s);
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 20s, 24'500ms));
+}
+
+TEST_F(NewClient, DoesNotWaitForAnOldFlushAfterAnotherClientsFirstLock) {
+  (void)server.ask("flush_all");
+  sim::sleep(5min);
+  for (int client = 0; client < 2; ++client)
+    EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 0s, 50ms));
+}
+
+TEST_F(NewClient, WaitsAlthoughAClientWithoutTheGuardHasLocked) {
+  server.restart();
+  EXPECT_TRUE(sim::is_within(
+      time_of_first_lock(server, {.restart_guard = mcl::RestartGuard::pause}), 1'500ms, 1'600ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 28'500ms, 31s));
+}
+
+TEST_F(NewClient, LogsWhyATryHasFailed) {
+  server.restart();
+  for (const bool is_wrapper : {false, true}) {
+    const sim::Process process([&] {
+      const mcl::MemcachedClient client(server.address());
+      sim::standard_error().clear();
+      EXPECT_FALSE(is_wrapper ? mcl::with_lock(client, "key", do_nothing).try_call()
+                              : mcl::Lock(client, "key").try_lock());
+      EXPECT_TRUE(contains(sim::standard_error(), "the restart guard delays \"key\""));
+    });
+  }
+}
+
+TEST_F(NewClient, SitsOutAWindowThatIsNoLongerThanThePause) {
+  server.restart();
+  const mcl::MemcachedClient client(server.address(), {.restart_window = 1s});
+  EXPECT_TRUE(mcl::Lock(client, "key").try_lock());
+}
+
+TEST_F(NewClient, WaitsOnlyForThePauseAtALoopbackAddress) {
+  const sim::Server local({.ip = "127.0.0.2", .is_new = true});
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(local), 1'500ms, 1'600ms));
+}
+
+}  // namespace
+}  // namespace new_client_test
