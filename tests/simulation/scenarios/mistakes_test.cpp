@@ -151,6 +151,13 @@ TEST_F(Mistakes, AWaitForItselfDoesNotAdviseRenewal) {
   EXPECT_FALSE(contains(log, "with renew"));
 }
 
+TEST_F(Mistakes, AWaitForItsOwnRenewedLockThrowsAfterOneLease) {
+  const auto outer = mcl::with_lock(plain, "key", mcl::with_lock(plain, "key", do_nothing));
+  const sim::Time time = sim::time_of([&] { EXPECT_THROW(outer(), mcl::WouldDeadlock); });
+  EXPECT_TRUE(sim::is_within(time, 30s, 30'100ms));
+  EXPECT_TRUE(contains(take_log(), "wait for itself; use with_rlock"));
+}
+
 TEST_F(Mistakes, NestedGuardsInAnOutageAreNotBlamed) {
   mcl::RLock lock(plain, key_at(servers[0]), {.on_unavailable = mcl::OnUnavailable::proceed});
   servers[0].stop();
@@ -311,6 +318,27 @@ TEST_F(Mistakes, ADeadlockLateInTheLeaseDoesNotAdviseRenewal) {
   other.join();
   EXPECT_TRUE(contains(errors, "in the same order"));
   EXPECT_FALSE(contains(errors + take_log(), " renew"));
+}
+
+TEST_F(Mistakes, ADeadlockOfRenewedLocksThrowsOneLeaseAfterTheWaitsBegan) {
+  std::string errors;
+  const auto lock_both = [&](const char* first, const char* second) {
+    try {
+      mcl::with_lock(plain, first, [&] {
+        sim::sleep(25s);
+        mcl::with_lock(plain, second, do_nothing)();
+      })();
+    } catch (const mcl::WouldDeadlock& error) {
+      errors += error.what();
+    }
+  };
+  const sim::Time time = sim::time_of([&] {
+    const std::jthread other(lock_both, "a", "b");
+    lock_both("b", "a");
+  });
+  EXPECT_TRUE(sim::is_within(time, 55s, 56s));
+  EXPECT_TRUE(contains(errors, "\"a\""));
+  EXPECT_TRUE(contains(errors, "\"b\""));
 }
 
 TEST_F(Mistakes, AShortNestedWaitIsNotBlamedForSlowWork) {

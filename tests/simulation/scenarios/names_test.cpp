@@ -267,7 +267,8 @@ TEST(ManagedCluster, IsRefusedOnlyAtItsConfigurationAddress) {
     server.ask("flush_all");
     sim::set_name(host, {"127.0.0.1"});
     const std::string its_port = node.address().substr(node.address().find(':'));
-    EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(host + its_port), "key").try_lock());
+    // At a host name, a new client waits for the restart guard of the flush.
+    EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(host + its_port), "key").try_lock_for(31s));
   };
   try_lock_at("127.0.0.1");
   try_lock_at("locks.test");
