@@ -58,6 +58,8 @@ set(misuses
     "conflict_result:the predicate of a ConflictResult must take"
     "future:acquire the lock inside it" "awaitable:acquire the lock inside it"
     "coroutine:acquire the lock inside it" "zlock_body:acquire the lock inside it"
+    "task:a task or a deferred operation" "sender:a task or a deferred operation"
+    "deferred:a task or a deferred operation"
     "temporary:deprecated" "null_key:deleted" "null_servers:deleted" "unused:nodiscard"
     "cxx17:needs C..20" "no_exceptions:reports errors with exceptions")
 if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)  # clang says it in two errors and a note

@@ -5,14 +5,15 @@
 #include <boost/asio/bind_cancellation_slot.hpp>
 #include <boost/asio/deferred.hpp>
 #include <boost/asio/io_context.hpp>
+#include <boost/asio/post.hpp>
 #include <boost/asio/spawn.hpp>
+#include <utility>
 
 #include "memcachedlock/asio.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_types.hpp"
 #include "support/patient_client.hpp"
-#include "support/recorder.hpp"
 
 namespace asio_yield_test {
 namespace {
@@ -23,8 +24,7 @@ namespace asio = boost::asio;
 class AsioTokens : public testing::Test {
  protected:
   LocalServer server;
-  const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
-  const mcl::MemcachedClient client = patient_client(server.address(), {.observer = recorder});
+  const mcl::MemcachedClient client = patient_client(server.address());
   asio::io_context loop;
 };
 
@@ -49,12 +49,11 @@ TEST_F(AsioTokens, YieldGivesResultsAndThrowsErrors) {
   EXPECT_TRUE(has_ended);
 }
 
-TEST_F(AsioTokens, ADeferredOperationAsAResultGetsAWarning) {
-  (void)mcl::with_lock(client, "key", [&] { return loop.get_executor(); })();
-  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
-  (void)mcl::with_lock(client, "key", [&] { return asio::post(loop, asio::deferred); })();
-  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 1);
-}
+// A wrapper rejects these results at compile time, as packaging/misuse/deferred.cpp checks.
+using Posted = decltype(asio::post(std::declval<asio::io_context&>(), asio::deferred));
+static_assert(mcl::detail::AsyncResult<Posted>);
+static_assert(mcl::detail::AsyncResult<decltype(asio::deferred.values(1))>);
+static_assert(!mcl::detail::AsyncResult<asio::io_context::executor_type>);
 
 }  // namespace
 }  // namespace asio_yield_test

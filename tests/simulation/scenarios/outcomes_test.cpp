@@ -216,17 +216,7 @@ TEST_F(OneCall, RefusesAConflictResultInAnOuterTransaction) {
 TEST_F(OneCall, WarnsOfAConflictThatIsReturnedButNamedAsAnException) {
   mcl::with_zlock<Status>(client, "key", [] { return Status{1}; })();
   EXPECT_TRUE(contains(sim::standard_error(), "ConflictResult"));
-}
-
-TEST_F(OneCall, WarnsOfATask) {
-  struct Task {
-    std::function<void()> wait, get, is_done;
-  };
-  const auto start = [] { return Task(); };
-  mcl::with_lock(client, "one", start)();
-  mcl::with_zlock<Conflict>(client, "other", start)();
-  for (const char* const part : {"after the lock is released", "\"one\"", "\"other\""})
-    EXPECT_TRUE(contains(sim::standard_error(), part));
+  EXPECT_TRUE(contains(sim::standard_error(), "\"key\""));
 }
 
 }  // namespace

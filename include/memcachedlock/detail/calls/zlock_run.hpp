@@ -21,14 +21,14 @@
 #include <type_traits>
 
 #include "memcachedlock/any_of.hpp"
-#include "memcachedlock/detail/awaitable.hpp"
+#include "memcachedlock/detail/async_result.hpp"
 #include "memcachedlock/detail/calls/call.hpp"
 #include "memcachedlock/detail/calls/call_limits.hpp"
 #include "memcachedlock/detail/calls/call_then.hpp"
 #include "memcachedlock/detail/calls/conflict.hpp"
+#include "memcachedlock/detail/calls/lock_ref.hpp"
 #include "memcachedlock/detail/calls/outer_attempt.hpp"
 #include "memcachedlock/detail/calls/repeated_call.hpp"
-#include "memcachedlock/detail/calls/result_warnings.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/observer.hpp"
@@ -46,6 +46,15 @@ MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first
 
 /// Warns that a call is not retried after a conflict because an argument cannot be reused.
 MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept;
+
+/// Warns that a function returns its conflict type, which is retried only if it is thrown.
+MEMCACHEDLOCK_EXPORT void warn_of_returned_conflict(LockRef lock) noexcept;
+
+template <class Result, class... ConflictErrors>
+void warn_if_conflict_is_returned([[maybe_unused]] LockRef lock) {
+  if constexpr (std::is_class_v<Result> && (std::is_same_v<Result, ConflictErrors> || ...))
+    warn_of_returned_conflict(lock);
+}
 
 /// Keeps the call counted toward LockOptions::max_pending of its keys until the returned pointer is
 /// destroyed. The call can then release and reacquire the lock without being rejected as a new
@@ -73,11 +82,11 @@ class ZLockRun {
   Result run(Body& body, const CheckArguments& check_arguments) {
     using BodyResult = std::invoke_result_t<Body&, const Lease&, bool>;
     static_assert(!AsyncResult<BodyResult>,
-                  "memcachedlock: the body returns a coroutine, an awaitable or a future, whose "
-                  "work would run after the lock is released; acquire the lock inside it with "
-                  "co_await async_lock() from memcachedlock/asio.hpp");
+                  "memcachedlock: the body returns a coroutine, an awaitable, a future, a task or "
+                  "a deferred operation, whose work would run after the lock is released; wait for "
+                  "that work in the body, or acquire the lock inside it with co_await "
+                  "async_with_zlock() from memcachedlock/asio.hpp");
 
-    detail::warn_if_result_is_async<BodyResult>(lock_);
     detail::warn_if_conflict_is_returned<BodyResult, ConflictErrors...>(lock_);
 
     if (options_.transaction == Transaction::inside)

@@ -16,7 +16,6 @@
 #include "memcachedlock/detail/calls/call.hpp"
 #include "memcachedlock/detail/calls/call_limits.hpp"
 #include "memcachedlock/detail/calls/call_then.hpp"
-#include "memcachedlock/detail/calls/result_warnings.hpp"
 #include "memcachedlock/detail/calls/throw_lease_lost.hpp"
 #include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/lock.hpp"
@@ -52,7 +51,6 @@ template <class Result, class AnyLock, class F, class... Args>
 Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
   std::unique_lock<AnyLock> unlock_guard(lock, std::adopt_lock);
-  detail::warn_if_result_is_async<typename ResultOf<F&, Args...>::type>(lock);
 
   Lease lease;
   if constexpr (HasLease<AnyLock>) lease = lock.lease();

@@ -59,6 +59,14 @@ void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept {
           : "may be of a derived class, which a copy would slice");
 }
 
+void warn_of_returned_conflict(LockRef lock) noexcept {
+  const RoutedLock routed_lock = lock.core().routed_lock();
+  routed_lock.warn(WarningKind::wrong_result,
+                   "a function under \"{}\" returned its conflict type, but only a thrown "
+                   "conflict is retried; use ConflictResult<predicate> to retry on a return value",
+                   routed_lock->key.text());
+}
+
 std::shared_ptr<const void> stay_pending(LockRef held) {
   const LockCore& core = held.core();
   const OwnerId owner = core.holds().visit(

@@ -1,0 +1,7 @@
+#include <memcachedlock/zlock.hpp>
+struct Sender {
+  using sender_concept = void;
+};
+void run(memcachedlock::ZLock<int>& lock) {
+  lock.run([] { return Sender(); });
+}
