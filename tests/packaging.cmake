@@ -60,7 +60,9 @@ set(misuses
     "coroutine:acquire the lock inside it" "zlock_body:acquire the lock inside it"
     "task:a task or a deferred operation" "sender:a task or a deferred operation"
     "deferred:a task or a deferred operation"
-    "temporary:deprecated" "null_key:deleted" "null_servers:deleted" "unused:nodiscard"
+    "temporary:a temporary lock object" "temporary_shared:a temporary lock object"
+    "temporary_set:a temporary lock object" "temporary_shared_set:a temporary lock object"
+    "null_key:deleted" "null_servers:deleted" "unused:nodiscard"
     "cxx17:needs C..20" "no_exceptions:reports errors with exceptions")
 if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)  # clang says it in two errors and a note
   list(APPEND misuses "arguments:the_wrapped_callable_does_not_take_these_arguments"

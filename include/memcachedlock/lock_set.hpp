@@ -19,6 +19,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/first_lease.hpp"
+#include "memcachedlock/detail/temporary_lock.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/fencing_token.hpp"
@@ -91,14 +92,10 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
   void lock() &;
   /// Like lock(), but throws Cancelled when a stop is requested.
   void lock(const std::stop_token& stop) &;
-  /// Deprecated, because a temporary releases its locks at the end of the statement.
-  [[deprecated("a temporary releases its locks at once: give it a name")]] void lock() && {
-    lock({});
-  }
-  /// Deprecated, because a temporary releases its locks at the end of the statement.
-  [[deprecated("a temporary releases its locks at once: give it a name")]] void lock(
-      const std::stop_token& stop) && {
-    lock(stop);
+  /// Does not compile, because a temporary would release its locks at the end of the statement.
+  template <bool is_named = false>
+  void lock(const std::stop_token& /*stop*/ = {}) && {
+    detail::reject_temporary_lock<is_named>();
   }
   /// Tries to acquire all keys without waiting for other holders. On failure, it acquires none and
   /// returns false. See BasicLock::try_lock().
@@ -130,6 +127,11 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
   /// Like lock(), but acquires shared (read) locks, regardless of LockOptions::mode.
   /// @throws InvalidOption if LockOptions::slots is greater than 1.
   void lock_shared(const std::stop_token& stop = {}) &;
+  /// Does not compile, because a temporary would release its locks at the end of the statement.
+  template <bool is_named = false>
+  void lock_shared(const std::stop_token& /*stop*/ = {}) && {
+    detail::reject_temporary_lock<is_named>();
+  }
   /// Like try_lock(), but acquires shared (read) locks.
   [[nodiscard]] bool try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
   /// Like try_lock_for(), but acquires shared (read) locks.

@@ -1,3 +1,2 @@
-// flags: -std=c++20 -Werror=deprecated-declarations
 #include <memcachedlock/lock.hpp>
 void f(const memcachedlock::MemcachedClient& client) { memcachedlock::Lock(client, "key").lock(); }
