@@ -78,6 +78,8 @@ class HoldTable {
                                                           const ThreadToken& thread);
   /// Returns a shared-mode copy of `keys`, which is created on the first call and then cached.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_shared_mode(const LockKeys& keys);
+  /// Implements detail::claim_for_call(). `spec` is the first key of the lock object.
+  [[nodiscard]] std::shared_ptr<const void> claim_for_call(const LockSpec& spec);
 
  private:
   using HoldList = std::list<LockHold>;  // most recent first
@@ -89,11 +91,21 @@ class HoldTable {
     unsigned generation;  ///< process_generation(), to detect waiters that a fork left behind
   };
 
+  /// The state that only asynchronous calls need. It is allocated on first use, because State must
+  /// fit in the fixed storage of a BasicLock.
+  struct AsyncState {
+    const OwnerId owner = OwnerId::unique();  ///< the owner that asynchronous acquires use
+    /// The result of claim_for_call(). It points to the process_generation() of the call, because a
+    /// forked child must ignore its parent's claim.
+    std::weak_ptr<const unsigned> claim;
+  };
+
   struct State {
     [[nodiscard]] HoldList::iterator find(HoldList& candidates, const ThreadToken& thread,
                                           HoldFilter filter) const noexcept;
     void clear_thread_ownership() noexcept;
     void wake_first_waiting_thread() const;
+    [[nodiscard]] AsyncState& async();
 
     HoldList active_holds;
     HoldList reusable_holds;  // Released holds, which later acquires reuse to avoid allocating.
@@ -101,7 +113,7 @@ class HoldTable {
     unsigned acquiring_thread_count = 0;  // the number of threads with an acquire in progress
     // Whether an acquire ever began while another thread held the object or was acquiring it.
     bool is_used_concurrently = false;
-    std::unique_ptr<const OwnerId> async_owner;  // the owner that asynchronous acquires use
+    std::unique_ptr<AsyncState> async_state;  // null until async() is called
     std::shared_ptr<const LockKeys> shared_mode_keys;
   };
 

@@ -56,6 +56,11 @@ void HoldTable::State::wake_first_waiting_thread() const {
   if (!waiters.empty()) waiters.front().wake();
 }
 
+HoldTable::AsyncState& HoldTable::State::async() {
+  if (!async_state) async_state = std::make_unique<AsyncState>();
+  return *async_state;
+}
+
 void HoldTable::move_all_holds_from(HoldTable& other) noexcept {
   State moved_state = std::exchange(*other.state_.lock(), {});
   moved_state.clear_thread_ownership();
@@ -123,6 +128,33 @@ std::shared_ptr<const LockKeys> HoldTable::keys_in_shared_mode(const LockKeys& k
   return state_.lock()->shared_mode_keys = std::move(shared_mode_copy);
 }
 
+/// All asynchronous acquires of one object have the same owner, so without this check, unrelated
+/// coroutines would reenter each other's lock and run concurrently. Checking the holds is not
+/// enough, because a call has no hold while it waits for the lock or reacquires it for a retry.
+std::shared_ptr<const void> HoldTable::claim_for_call(const LockSpec& spec) {
+  if (spec.has_shared_owner()) return nullptr;
+
+  const ThreadToken thread = existing_thread_token();
+  const auto state = state_.lock();
+  const auto other_claim = state->async().claim.lock();
+  const bool is_claimed = other_claim && *other_claim == process_generation();
+  const bool would_reenter = std::ranges::any_of(state->active_holds, [&](const LockHold& hold) {
+    return !hold.is_inherited() && is_own_hold(hold, thread);
+  });
+  if (is_claimed || would_reenter) {
+    throw std::system_error(
+        std::make_error_code(std::errc::resource_deadlock_would_occur),
+        fmt::format("memcachedlock: the lock object for \"{}\" is already locked or in use by "
+                    "another call; give each coroutine its own object, and for nested calls use "
+                    "an RLock or ZLock with an owner from OwnerId::unique()",
+                    spec.key.text()));
+  }
+
+  auto claim = std::make_shared<const unsigned>(process_generation());
+  state->async().claim = claim;
+  return claim;
+}
+
 /// Unless LockOptions::owner is set, the owner of an asynchronous acquire is the lock object
 /// itself, because a coroutine is not tied to a thread.
 HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
@@ -163,8 +195,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
       if (!outer_hold->keys[index].is_locked()) staged_hold->keys[index] = outer_hold->keys[index];
     }
   } else if (staged_hold->is_acquired_async && !spec.has_shared_owner()) {
-    if (!state->async_owner) state->async_owner = std::make_unique<OwnerId>(OwnerId::unique());
-    staged_hold->owner = *state->async_owner;
+    staged_hold->owner = state->async().owner;
   } else {
     staged_hold->owner = spec.options.owner.resolved();
   }
