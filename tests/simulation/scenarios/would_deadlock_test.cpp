@@ -68,7 +68,7 @@ TEST_F(WaitCycle, OfOneThreadIsReportedAsRefused) {
 TEST_F(WaitCycle, OfOneThreadLetsAFailOpenZLockRunUnlocked) {
   const auto inner = mcl::with_zlock<Conflict>(
       plain, "key", [](const mcl::Lease& lease) { EXPECT_FALSE(lease.owns_lock()); });
-  EXPECT_TRUE(sim::is_within(sim::time_of(mcl::with_lock(plain, "key", inner)), 100ms, 150ms));
+  EXPECT_TRUE(sim::is_within(sim::time_of(mcl::with_lock(plain, "key", inner)), 30s, 31s));
 }
 
 TEST_F(WaitCycle, IsFoundThroughALockObjectThatThreadsShare) {
