@@ -15,7 +15,7 @@ void lock_once(AnyLock lock, const Arguments&... arguments) {
 /// Makes the first contact with a server, and leaves an idle connection. No request of this comes
 /// later, as the check after an unlock() would.
 inline void warm_up(const memcachedlock::MemcachedClient& client) {
-  memcachedlock::Lock lock(client, "warm", {.renew = false});
+  memcachedlock::Lock lock(client, "warm");
   lock.lock();
   EXPECT_EQ(lock.release(), memcachedlock::Release::released);
 }

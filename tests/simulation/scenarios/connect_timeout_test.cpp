@@ -13,9 +13,8 @@ class ConnectTimeout : public testing::TestWithParam<bool> {
     EXPECT_TRUE(can_lock("first"));
     server.host().drops_syns = true;
   }
-  /// Uses a fixed lease by default, because renewal needs a connection of its own.
-  [[nodiscard]] bool can_lock(const std::string& key,
-                              const mcl::LockOptions& options = {.renew = false}) const try {
+  [[nodiscard]] bool can_lock(const std::string& key, const mcl::LockOptions& options = {}) const
+      try {
     return mcl::with_lock(
         client, key, [] { return true; }, options)();
   } catch (const mcl::Unavailable&) {
@@ -67,8 +66,13 @@ TEST_P(ConnectTimeout, OfTheRestartWatchLeavesTheHolderItsConnection) {
 }
 
 TEST_P(ConnectTimeout, OfAnIdleClientFailsOnlyOneCall) {
-  EXPECT_FALSE(can_lock("key", {.renew = true}));
-  EXPECT_TRUE(can_lock("key", {.renew = true}));
+  // A short lease opens the connection for its renewals in advance.
+  EXPECT_FALSE(can_lock("key", {.timeout = 2s}));
+  EXPECT_TRUE(can_lock("key", {.timeout = 2s}));
+}
+
+TEST_P(ConnectTimeout, OfTheFirstRenewalLeavesTheHolderItsLock) {
+  EXPECT_NO_THROW(mcl::with_lock(client, "key", [] { sim::sleep(2min); })());
 }
 
 TEST_P(ConnectTimeout, AtAHungServerIsNotRetried) {

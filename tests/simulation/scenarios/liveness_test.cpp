@@ -318,13 +318,13 @@ TEST_F(Liveness, ShortWaitsRemoveADeadHolder) {
 // grace, not one grace each. The living waiters keep their order.
 TEST_F(Liveness, WaitersThatWereKilledCostOneGrace) {
   constexpr int waiters = 15;
-  mcl::Lock holder(client(), "key");
+  mcl::Lock holder(client(), "key", {.renew = false});
   holder.lock();
   std::vector<int> order;
   std::vector<sim::Process> processes;
   for (int i = 0; i < waiters; ++i) {
     processes.emplace_back([&, i] {
-      mcl::Lock lock(client(), "key");
+      mcl::Lock lock(client(), "key", {.renew = false});
       lock.lock();
       order.push_back(i);
     });

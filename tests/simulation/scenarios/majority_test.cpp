@@ -517,11 +517,14 @@ TEST_F(Majority, IsExtendedWithoutAServer) {
 }
 
 TEST_F(Majority, IsRenewedIfAnInnerLevelAsks) {
-  const auto inner = reentrant([] {}, renewed);
+  const auto inner = reentrant(
+      [&] {
+        await_all_copies();
+        sim::sleep(2 * lease);
+      },
+      renewed);
   const auto outer = [&](const mcl::Lease& held) {
     inner();
-    await_all_copies();
-    sim::sleep(2 * lease);
     return held.owns_lock();
   };
   EXPECT_TRUE(reentrant(outer, {.renew = false})());

@@ -277,7 +277,7 @@ TEST_F(Mistakes, AnExpiredHolderInThisProcessIsNotAlsoCalledSlow) {
   EXPECT_FALSE(contains(log, "in this process"));
 }
 
-TEST_F(Mistakes, AWaitThroughAnOutageOrARestartGuardGetsNoSecondWarning) {
+TEST_F(Mistakes, AWaitThroughAnOutageOrARestartGuardStillNamesASlowHolder) {
   const std::string key = key_at(servers[0]);
   const mcl::LockOptions options{.renew = true, .on_unavailable = mcl::OnUnavailable::retry};
   for (const bool is_restarted : {false, true}) {
@@ -288,12 +288,12 @@ TEST_F(Mistakes, AWaitThroughAnOutageOrARestartGuardGetsNoSecondWarning) {
     mcl::with_lock(plain, key, do_nothing, options)();
     const std::string log = take_log();
     EXPECT_TRUE(contains(log, is_restarted ? "restart guard" : "waiting for memcached"));
-    EXPECT_FALSE(contains(log, "in this process"));
+    EXPECT_TRUE(contains(log, "in this process"));
   }
 }
 
 TEST_F(Mistakes, ANestedWaitGetsOneWarningThatNamesBothScopes) {
-  const mcl::LockOptions inner{.timeout = 2s, .renew = true, .scope = "inner"};
+  const mcl::LockOptions inner{.scope = "inner"};
   const std::jthread holder(mcl::with_lock(plain, "key", work_for(10s), inner));
   sim::sleep(1s);
   mcl::with_lock(plain, "key", mcl::with_lock(plain, "key", do_nothing, inner),

@@ -15,6 +15,8 @@ namespace {
 
 constexpr int port = 11211;
 const std::string name = "locks.test";
+// A holder opens its background connections at its first check for a restart.
+constexpr auto time_to_connect = 150ms;
 
 /// Two servers at one port. The name leads to the first.
 class Names : public testing::Test {
@@ -54,8 +56,9 @@ TEST_F(Names, ThatGainAnAddressCauseNoExtraProbes) {
 TEST_F(Names, ThatLeadToANewServerAreWatchedByClientsThatRun) {
   mcl::Lock held(mcl::MemcachedClient(name), "key", {.renew = true});
   held.lock();
+  sim::sleep(time_to_connect);
   sim::set_name(name, {second.ip()});
-  sim::sleep(10'100ms);  // the first renewal looks the name up
+  sim::sleep(10'100ms - time_to_connect);  // the first renewal looks the name up
   sim::Process([] {
     const std::string said = message_of<mcl::ServersDiffer>(
         [] { (void)mcl::Lock(mcl::MemcachedClient(name), "key").try_lock(); });
@@ -75,8 +78,10 @@ TEST_F(Names, ThatLeadToAnotherServerInUseAreFollowed) {
   sim::Process([&] {
     EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(second.ip()), "key").try_lock());
   }).join();
+  sim::sleep(time_to_connect);
   sim::set_name(name, {second.ip()});
-  sim::sleep(20'600ms);  // one renewal looks the name up, and the next one follows it
+  sim::sleep(20'600ms -
+             time_to_connect);  // one renewal looks the name up, and the next one follows it
   EXPECT_TRUE(held.lost().stop_requested());
   sim::sleep(1s);
   mcl::Lock next(client, "other");
@@ -125,6 +130,7 @@ TEST_F(Names, MayLeadToAnotherAddressOfTheServer) {
   const mcl::MemcachedClient client(name);
   mcl::Lock renewed(client, "renewed", {.renew = true});
   renewed.lock();
+  sim::sleep(time_to_connect);
   sim::set_name(name, {first.ip()});
   sim::partition(&former.host(), sim::anyone);
   sim::sleep(1min);

@@ -151,7 +151,7 @@ TEST_F(Warnings, DoNotBlameAShortTimeoutForAnInnerRLock) {
 
 TEST_F(Warnings, SpareWaitsThatAreMeantToBeLong) {
   const auto job = hold_elsewhere("key", 50s);
-  mcl::with_lock(plain, key, [] {})();
+  mcl::with_lock(plain, key, [] {}, {.max_wait = 1min})();
 
   const auto write = mcl::with_zlock<Conflict>(plain, key, [] { sim::sleep(2s); });
   std::vector<std::jthread> queue(10);
