@@ -11,12 +11,19 @@
  *   lock within its lease, and the return succeeds unless the lease has ended.
  * - With GUARDED, the newcomer waits for its own lease, which is longer than the window. Then it
  *   gets no lock within the holder's lease, however late that is.
+ * - With NEW_CLIENT, the newcomer has not used the server before, and the window is as long as the
+ *   holder's lease. It waits until the server has run for the window without a flush, or has been
+ *   in use for that long. It then gets no lock within the holder's lease either.
  *
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
  *   NO_PAUSE         with PROMPT: a newcomer that does not pause
  *   FROM_START       with PROMPT: a pause that counts from the server's start, or not for a flush
  *   ANY_MEMO         with PROMPT: a memo that counts though it names the epoch before
  *   SHORT_OPENS      with GUARDED: a guard that a shorter lease has opened for all
+ *   ONLY_PAUSE       with NEW_CLIENT: a newcomer that waits only for the pause
+ *   RAW_UPTIME       with NEW_CLIENT: a newcomer that does not allow for the excess in `uptime`
+ *   IGNORE_FLUSH     with NEW_CLIENT: a newcomer that counts from the start of a flushed server
+ *   TRUST_MEMO       with NEW_CLIENT: a newcomer that stops waiting once any lock was granted
  *   NO_MEMO          a newcomer that leaves no memo of its grant
  *   MEMO_FIRST       a holder that reads the memo before it writes its entry
  *   RENEW_IF_SILENT  a holder that renews at the new server, while the old one may still run
@@ -24,8 +31,18 @@
 
 #define LEASE 4
 #define PAUSE 2
+#define WINDOW LEASE
+#define EXCESS 1 /* by which the reported uptime can exceed the true one */
 #define OLD 0
 #define NEW 1
+
+#if defined(RAW_UPTIME)
+#define HAS_RUN_FOR_WINDOW (uptime >= WINDOW)
+#elif defined(IGNORE_FLUSH)
+#define HAS_RUN_FOR_WINDOW (uptime >= WINDOW + EXCESS || was_flushed)
+#else
+#define HAS_RUN_FOR_WINDOW (uptime >= WINDOW + EXCESS)
+#endif
 
 #if defined(NO_PAUSE)
 #define IS_OPEN true
@@ -33,6 +50,10 @@
 #define IS_OPEN (age >= LEASE - 1)
 #elif defined(GUARDED)
 #define IS_OPEN (age == LEASE)
+#elif defined(TRUST_MEMO)
+#define IS_OPEN (HAS_RUN_FOR_WINDOW || age >= WINDOW || GRANTED)
+#elif defined(NEW_CLIENT) && !defined(ONLY_PAUSE)
+#define IS_OPEN ((HAS_RUN_FOR_WINDOW || age >= WINDOW) && (age >= PAUSE || GRANTED))
 #else
 #define IS_OPEN (age >= PAUSE || GRANTED)
 #endif
@@ -51,6 +72,8 @@ bool has_moved;          /* the name leads to the new server */
 bool old_has_ended;
 bool is_reachable;       /* clients can reach the new server */
 byte age;                /* since then, up to LEASE */
+byte uptime;             /* as reported, since the start or flush, up to WINDOW + EXCESS */
+bool was_flushed;        /* the server had run for a long time before it became empty */
 bool late_memo;          /* the memo of an old grant has arrived after a flush */
 bool memo;               /* a lock was granted at the new server */
 
@@ -61,7 +84,7 @@ bool was_passed;         /* another client has held the lock */
 inline write(at, who, ticks) { entry[at] = who; left[at] = ticks }
 
 inline grant() {
-#if defined(PROMPT) || defined(GUARDED)
+#if defined(PROMPT) || defined(GUARDED) || defined(NEW_CLIENT)
   assert(lease == 0);
 #endif
   was_passed = true
@@ -139,6 +162,12 @@ end:
   d_step { !old_has_ended && entry[OLD] == nobody -> write(OLD, other, LEASE); grant() }
 }
 
+/* It waits only for the pause, and locks another key. */
+proctype unguarded_client() {
+end:
+  d_step { is_reachable && age >= PAUSE -> memo = true }
+}
+
 proctype time() {
   byte at;
   do
@@ -151,6 +180,9 @@ proctype time() {
        if :: has_moved && age < LEASE -> age++ :: else -> skip fi;
 #else
        if :: is_reachable && age < LEASE -> age++ :: else -> skip fi;
+#endif
+#ifdef NEW_CLIENT
+       if :: has_moved && uptime < WINDOW + EXCESS -> uptime++ :: else -> skip fi;
 #endif
        if :: lease > 0 -> lease-- :: else -> skip fi;
        for (at : OLD .. NEW) {
@@ -171,6 +203,11 @@ init {
     run first_holder();
     run newcomer();
     run cut_off_client();
+#ifdef NEW_CLIENT
+    run unguarded_client();
+    if :: uptime = 0 :: uptime = EXCESS fi;
+    if :: was_flushed = false :: was_flushed = true fi;
+#endif
     run time()
   }
   has_moved = true;

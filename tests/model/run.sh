@@ -162,7 +162,11 @@ model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
 expect right "restart: a newcomer with a guard" -DGUARDED
+expect right "restart: a new client, a late holder" -DNEW_CLIENT
 expect wrong "restart: SHORT_OPENS" -DGUARDED -DSHORT_OPENS
+for variant in ONLY_PAUSE RAW_UPTIME IGNORE_FLUSH TRUST_MEMO; do
+  expect wrong "restart: $variant" -DNEW_CLIENT -D$variant
+done
 for variant in NO_PAUSE FROM_START ANY_MEMO; do expect wrong "restart: $variant" -DPROMPT -D$variant; done
 for variant in NO_MEMO MEMO_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
 
