@@ -225,7 +225,7 @@ class Succession {
 
   const milliseconds lease_ = std::chrono::ceil<milliseconds>(between(100ms, 30s));
   const mcl::LockOptions options_{
-      .timeout = lease_, .renew = chance(0.5), .majority = chance(0.15)};
+      .timeout = lease_, .renew = chance(0.75), .majority = chance(0.15)};
   const Servers servers_{options_.majority ? 3U : 1U};
   const int dead_waiters_ = one_of({0, 0, 0, 1, 2, 5});
   bool is_held_ = false;

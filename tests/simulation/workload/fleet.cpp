@@ -28,7 +28,7 @@ sim::Clock draw_clock(const Plan& plan, sim::Role role) {
   return clock;
 }
 
-Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
+Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names), is_remote_(plan.is_remote) {
   for (std::size_t at = 0; at <= plan.servers; ++at) {
     servers_.push_back(&add(draw_clock(plan, sim::Role::server), /*is_new=*/false));
     publish_name(at);
@@ -41,7 +41,8 @@ Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
 }
 
 sim::Server& Fleet::add(sim::Clock clock, bool is_new) {
-  return all_.emplace_back(sim::ServerOptions{.ip = fmt::format("127.0.0.{}", all_.size() + 1),
+  const std::string_view network = is_remote_ ? "192.0.2" : "127.0.0";
+  return all_.emplace_back(sim::ServerOptions{.ip = fmt::format("{}.{}", network, all_.size() + 1),
                                               .port = 11'211,
                                               .clock = clock,
                                               .is_in_container = sim::chance(0.3),

@@ -48,6 +48,7 @@ class Fleet {
   sim::Server& add(sim::Clock clock, bool is_new);
 
   const bool has_names_;
+  const bool is_remote_;
   std::deque<sim::Server> all_;
   std::vector<sim::Server*> servers_;
   std::map<std::size_t, std::string> homes_;  // of the keys that stay at one server

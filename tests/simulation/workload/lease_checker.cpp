@@ -168,14 +168,17 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
 }
 
 /// A server that has lost its memory grants the lock at once to a client without a restart guard.
-/// With RestartGuard::known, that is a client which had not used the server, if the holder has not
-/// come back in time. A guard does not protect a longer lease beyond its own end.
+/// With RestartGuard::known, a client that had not used the server waits for `restart_window`, but
+/// at a loopback address only for the pause. A guard does not protect a longer lease beyond its own
+/// end.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);
   if (loss > hold.acquired || plan_.weather == Weather::restarts) return false;
   if (hold.is_best_effort || earlier.is_best_effort) return true;
-  const Time guard = guard_of(hold, key, loss);
+  const bool is_new_client = hold.options.restart_guard == RestartGuard::known &&
+                             first_holds_.at({hold.host->number, key}) >= loss;
+  const Time guard = is_new_client ? plan_.restart_window : guard_of(hold, key, loss);
   const Time lease =
       earlier.options.owner.is_named() ? plan_.lease_of(key) : earlier.options.timeout;
   if (lease > guard && hold.acquired >= loss + guard) return true;
@@ -183,7 +186,7 @@ bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
     case RestartGuard::strict:
       return false;
     case RestartGuard::known:  // after a move, the key may be at a server that is new to the client
-      return plan_.move != Move::none || first_holds_.at({hold.host->number, key}) >= loss;
+      return plan_.move != Move::none || (is_new_client && !plan_.guards_new_clients());
     default:
       return true;
   }

@@ -209,6 +209,7 @@ Plan Plan::draw(std::optional<Weather> weather, BestEffort best_effort) {
                  : uses("one bad server", 0.07)           ? Weather::one_bad_server
                                                           : Weather::rough;
   plan.has_names = uses("host names", 0.15);
+  plan.is_remote = plan.has_names || uses("remote addresses", 0.7);
   draw_harmless_faults(plan);
   if (plan.weather == Weather::one_bad_server) draw_server_faults(plan, 0.7);
   if (plan.weather == Weather::restarts) draw_restarts(plan);
