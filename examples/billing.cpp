@@ -102,7 +102,6 @@ class Billing {
 
   [[nodiscard]] memcachedlock::LockOptions options(const char* scope) const {
     return {.timeout = lease_,
-            .renew = true,
             .scope = scope,
             .max_wait = 500ms,
             .max_hold = 2 * lease_,

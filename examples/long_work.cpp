@@ -11,7 +11,7 @@ void import_part(int part) { std::printf("importing part %d\n", part); }
 
 int main() {
   const auto client = memcachedlock::MemcachedClient::from_environment();
-  memcachedlock::Lock lock(client, "catalog/import", {.timeout = 10s, .renew = true});
+  memcachedlock::Lock lock(client, "catalog/import", {.timeout = 10s});
   lock.lock();
   const std::stop_token lost = lock.lost();
   for (int part = 1; part <= 3 && !lost.stop_requested(); ++part) import_part(part);

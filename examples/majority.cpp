@@ -16,7 +16,7 @@ memcachedlock::MemcachedClient make_client(const std::string& three_servers) {
 }
 
 void migrate(const memcachedlock::MemcachedClient& client) {
-  memcachedlock::MajorityLock lock(client, "schema/migration", {.renew = true});
+  memcachedlock::MajorityLock lock(client, "schema/migration");
   const std::lock_guard guard(lock);  // needs a quorum of two servers
   std::puts("migrating");
 }

@@ -11,7 +11,7 @@ int main() {
   options.prefix = "shop:";
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
 
-  memcachedlock::Lock lock(client, "cart/17", {.timeout = 10s, .renew = true, .max_wait = 2s});
+  memcachedlock::Lock lock(client, "cart/17", {.timeout = 10s, .max_wait = 2s});
   lock.lock();
   const auto other = memcachedlock::MemcachedClient::from_environment();
   std::printf("with this prefix: %s\n", inspect(client, "cart/17") ? "held" : "free");

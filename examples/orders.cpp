@@ -38,8 +38,7 @@ void place_order(const memcachedlock::MemcachedClient& client, pqxx::connection&
                  const Order& order) {
   std::vector<std::string> keys;
   for (const auto& item : order) keys.push_back("product/" + std::to_string(item.first));
-  memcachedlock::LockSet products(
-      client, keys, {.timeout = 10s, .renew = true, .max_wait = 2s, .majority = true});
+  memcachedlock::LockSet products(client, keys, {.timeout = 10s, .max_wait = 2s, .majority = true});
   const std::lock_guard held(products);
 
   pqxx::work work(database);

@@ -55,7 +55,7 @@ struct JobRunner {
   [[nodiscard]] bool second_deploy(const Job& job) const {
     const auto key_fn = [] { return "jobs/feeds"; };
     const auto lease = std::min(ttl, 30s);
-    const memcachedlock::LockOptions options{.timeout = lease, .renew = true, .max_hold = ttl};
+    const memcachedlock::LockOptions options{.timeout = lease, .max_hold = ttl};
     return memcachedlock::with_lock(client, key_fn, job, options).try_call();
   }
 };

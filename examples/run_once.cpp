@@ -10,9 +10,7 @@ using namespace std::chrono_literals;
 
 void make_reports() { std::cout << "making the reports\n"; }
 
-memcachedlock::LockOptions job_options() {
-  return {.renew = true, .at_least = 10min, .max_hold = 1h};
-}
+memcachedlock::LockOptions job_options() { return {.at_least = 10min, .max_hold = 1h}; }
 
 bool run_once(const memcachedlock::MemcachedClient& client, const std::function<void()>& job,
               const memcachedlock::LockOptions& options = job_options()) {

@@ -29,7 +29,6 @@ using Path = std::filesystem::path;
 
 const memcachedlock::LockOptions lock_options{
     .timeout = 10s,  // lease duration: how long a crashed holder blocks the key
-    .renew = true,
     .restart_guard = memcachedlock::RestartGuard::strict,
     .max_wait = 200ms,  // longer waits throw TimedOut
     .max_hold = 60s,    // stop renewing if the holder hangs

@@ -131,8 +131,7 @@ std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& c
   if (cache.has_failed()) return build();
 
   const auto deadline = std::chrono::steady_clock::now() + rebuild_wait;
-  memcachedlock::Lock lock(client, "rebuild/report",
-                           {.timeout = lease, .renew = true, .max_hold = 10s});
+  memcachedlock::Lock lock(client, "rebuild/report", {.timeout = lease, .max_hold = 10s});
   bool should_rebuild = try_acquire(lock).value_or(true);  // also if the lock's node is down
   for (int poll = 1; !should_rebuild && std::chrono::steady_clock::now() < deadline; ++poll) {
     std::this_thread::sleep_for(50ms);

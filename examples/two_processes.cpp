@@ -12,7 +12,7 @@ int main(int argc, char** argv) {
   std::cout << std::unitbuf;  // keeps the output of both processes in order, even in a pipe
   try {
     const auto client = memcachedlock::MemcachedClient::from_environment();
-    memcachedlock::Lock lock(client, "reports/daily", {.timeout = 10s, .renew = true});
+    memcachedlock::Lock lock(client, "reports/daily", {.timeout = 10s});
 
     std::cout << name + " is waiting\n";
     const std::lock_guard guard(lock);  // blocks until this process holds the lock

@@ -29,7 +29,7 @@ int main() {
   // The key identifies the object that the call writes, which here is a file.
   const auto key_fn = [](const std::string& file) { return "files/" + file; };
   const auto locked_add_one =
-      memcachedlock::with_lock(key_fn, add_one, {.timeout = 10s, .renew = true, .max_wait = 1min});
+      memcachedlock::with_lock(key_fn, add_one, {.timeout = 10s, .max_wait = 1min});
 
   constexpr int processes = 4;
   for (int i = 0; i < processes; ++i) {

@@ -25,9 +25,9 @@ groups:
           summary: "Locks were lost in scope \"{{ $labels.scope }}\""
           description: >-
             Locks lost in the last 10 minutes: {{ $value | printf "%.0f" }}. Another holder may have
-            run concurrently. Increase the lease duration (`timeout`) or set `renew`, and verify
-            fencing tokens in the store. Run `memcachedlock doctor` to check for evictions and
-            restarts.
+            run concurrently. Check for a paused process, an outage, or work that outlasts
+            `max_hold` or a fixed lifetime, and verify fencing tokens in the store. Run
+            `memcachedlock doctor` to check for evictions and restarts.
 
       - alert: MemcachedlockLeasesLost
         # The store behind a ZLock detects conflicts itself.
@@ -69,7 +69,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "memcached {{ $labels.server }} is not responding"
+          summary: "memcached {{ $labels.server }} is not responding or cannot store locks"
           description: "Run `memcachedlock doctor` to find the cause."
 
       - alert: MemcachedlockLongWaits

@@ -19,8 +19,9 @@ tests:
               summary: 'Locks were lost in scope "catalog"'
               description: >-
                 Locks lost in the last 10 minutes: 1. Another holder may have run concurrently.
-                Increase the lease duration (`timeout`) or set `renew`, and verify fencing tokens in
-                the store. Run `memcachedlock doctor` to check for evictions and restarts.
+                Check for a paused process, an outage, or work that outlasts `max_hold` or a fixed
+                lifetime, and verify fencing tokens in the store. Run `memcachedlock doctor` to
+                check for evictions and restarts.
       - eval_time: 25m
         alertname: MemcachedlockLeasesLost
 
@@ -58,7 +59,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, server: '10.0.0.1:11211'}
             exp_annotations:
-              summary: 'memcached 10.0.0.1:11211 is not responding'
+              summary: 'memcached 10.0.0.1:11211 is not responding or cannot store locks'
               description: 'Run `memcachedlock doctor` to find the cause.'
 
   - interval: 1m
