@@ -25,7 +25,8 @@ struct Failure : std::runtime_error {
     bad_response,         // The response is not what memcached should send.
     misconfigured,        // TLS or authentication cannot work as configured.
     node_failed,          // A proxy cannot reach the node that stores one of the request's keys.
-    auth_failed           // The server rejected the credentials.
+    auth_failed,          // The server rejected the credentials.
+    process_exiting       // A new connection cannot authenticate, but the open ones still work.
   };
   enum class Phase {
     connect,    // The connection was still being set up, so no item was read or written.

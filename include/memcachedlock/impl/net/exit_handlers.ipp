@@ -51,10 +51,8 @@ void keep_sasl_initialized() {
     sasl_init(nullptr);
 }
 
-/// Fails an authentication because the process is exiting. The Failure is of the timeout kind,
-/// because any other kind would trigger a diagnostic probe of the server and delay the exit.
 [[noreturn]] void throw_process_exiting() {
-  throw Failure(Failure::Kind::timeout,
+  throw Failure(Failure::Kind::process_exiting,
                 "cannot authenticate while the process is exiting; stop the thread earlier");
 }
 

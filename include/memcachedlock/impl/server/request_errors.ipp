@@ -11,9 +11,9 @@ namespace memcachedlock::detail {
 std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
                                                       bool has_responded_before) const {
   using Kind = Failure::Kind;
-  const bool is_cause_obvious = failure.kind == Kind::not_listening ||
-                                failure.kind == Kind::misconfigured ||
-                                failure.kind == Kind::auth_failed;
+  const bool is_cause_obvious =
+      failure.kind == Kind::not_listening || failure.kind == Kind::misconfigured ||
+      failure.kind == Kind::auth_failed || failure.kind == Kind::process_exiting;
   const bool is_recovery_probe =
       CallerScope::current() == CallerKind::probe && failure.kind != Kind::timeout;
   if (is_cause_obvious || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;

@@ -64,7 +64,7 @@ struct RetryDecision {
     return {retries ? on_any_connection : no, discards_idle};
   }
 
-  // memcached may be at its connection limit, or this process out of file descriptors.
+  // memcached may be at its connection limit, or this process exiting or out of file descriptors.
   return {attempt.is_slow ? no : on_open_connection};
 }
 
