@@ -72,6 +72,7 @@ int main(int argc, char** argv) {
   mcl::LockSet set(client, {"a", "b", "c", "d", "e", "f", "g", "h"});
   const std::map<std::string, std::function<void()>> calls{
       {"with_lock", mcl::with_lock(client, key, [] {})},
+      {"fixed", mcl::with_lock(client, key, [] {}, {.renew = false})},
       {"with_zlock",
        mcl::with_zlock<Conflict>(client, key, [] {}, {.on_unavailable = mcl::OnUnavailable::fail})},
       {"soft", mcl::with_zlock<Conflict>(client, key, [] {})},
