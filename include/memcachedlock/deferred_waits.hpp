@@ -25,8 +25,9 @@ namespace memcachedlock {
 /// retry is exempt only if the previous attempt waited for a lock.
 ///
 /// In the following cases, a call waits for its lock while the transaction may hold row locks. If
-/// the lock's holder needs one of those rows, the two deadlock until a lease expires. To avoid the
-/// deadlock, acquire the locks in a fixed order and before the first write.
+/// the lock's holder needs one of those rows, the two deadlock until a lease expires, which a
+/// renewed one never does. To avoid the deadlock, acquire the locks in a fixed order and before the
+/// first write.
 /// - The transaction writes before acquiring its first lock.
 /// - The thread has no DeferredWaits, or more than one, as in a nested run_transaction().
 /// - The locks have different owners or different `max_wait` values.

@@ -129,9 +129,9 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
 ///
 /// A blocking call without a wait timeout also throws it after waiting for one lease duration, if
 /// the key's holder is the calling thread or is waiting, directly or indirectly, for a lock of that
-/// thread. A fail-open ZLock runs unlocked instead. A lock counts as its acquiring thread's until
-/// the object is moved, so move a lock that another thread will release. See `guide/nesting.md` for
-/// the deadlocks that are not detected.
+/// thread. A fail-open ZLock never throws for such a cycle, but runs unlocked. A lock counts as its
+/// acquiring thread's until the object is moved, so move a lock that another thread will release.
+/// See `guide/nesting.md` for the deadlocks that are not detected.
 class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;

@@ -273,7 +273,7 @@ std::string format_restart_guard(const Diagnosis& diagnosis) {
           : "since then";
   return fmt::format(
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
-      "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
+      "clients from acquiring locks {}",
       format_duration(diagnosis.uptime),
       diagnosis.flushes > 0 ? " and flushed " + flush_time_text + " (unless it runs with -F)" : "",
       blocked_period_text);
