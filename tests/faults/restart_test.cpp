@@ -159,8 +159,8 @@ TEST(Eviction, CountsAsARestart) {
     for (int i = 0; i < 20; ++i) fill(++round);
     return small.get("memcachedlock:^server").empty() && small.get("memcachedlock:idle").empty();
   }));
-  EXPECT_FALSE(mcl::Lock(client, "idle", long_lease).try_lock());
-  EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
+  EXPECT_THROW((void)mcl::Lock(client, "idle", long_lease).try_lock(), mcl::ServerError);
+  EXPECT_THROW((void)mcl::Lock(client, "key").try_lock(), mcl::ServerError);
   EXPECT_GE(recorder->count(mcl::EventKind::restart_seen), 1);
   EXPECT_EQ(idle.release(), mcl::Release::lost);
 }

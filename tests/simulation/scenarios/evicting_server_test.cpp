@@ -71,6 +71,26 @@ TEST_F(EvictingServer, IsUsedAgainAfterARestart) {
   EXPECT_NO_THROW(call());
 }
 
+TEST_F(EvictingServer, IsRefusedDuringTheRestartGuard) {
+  evict(servers[0]);
+  servers[0].ask("flush_all");
+  mcl::Lock lock(client, key);
+  EXPECT_THROW((void)lock.try_lock(), mcl::ServerError);
+  EXPECT_THROW((void)lock.try_lock(), mcl::ServerError);
+  servers[0].restart();
+  sim::sleep(3s);
+  EXPECT_NO_THROW(lock.lock());
+}
+
+TEST_F(EvictingServer, DegradesTheQuorumWithAWarning) {
+  mcl::MajorityLock lock(new_client(), key);
+  const std::lock_guard held(lock);
+  evict(servers[2]);
+  sim::sleep(20s);
+  EXPECT_TRUE(contains(sim::standard_error(), "cannot survive another failure"));
+  EXPECT_TRUE(contains(sim::standard_error(), servers[2].address() + " has evicted items"));
+}
+
 TEST_F(EvictingServer, DoesNotCountTowardAQuorum) {
   const auto call = mcl::with_lock(client, key, do_nothing, {.majority = true});
   evict(servers[0]);

@@ -94,13 +94,23 @@ class ServerPoll final : public Scheduler::Task {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
     if (is_in_server_lists(*cluster, server_))
-      warn_if_still_failing(cluster->options(), poll_now(*cluster, server_, lease_, limit));
+      warn_if_still_failing(cluster->options(), find_failure(*cluster, limit));
     // Schedule the next poll of this server, and the first poll of any newly listed one.
     poll_servers(cluster, lease_);
     return std::nullopt;
   }
 
  private:
+  /// Polls the server, and returns why it cannot store a replica.
+  std::optional<std::string> find_failure(Cluster& cluster, milliseconds limit) {
+    constexpr std::string_view prefix = "memcachedlock: ";
+    if (const auto error = poll_now(cluster, server_, lease_, limit))
+      return error->substr(prefix.size());
+    if (server_.clock_reader().has_evicted())
+      return server_.name() + " has evicted items; restart it with -M and dedicate it to locks";
+    return std::nullopt;
+  }
+
   /// The quorum hides the failure from all callers, so this warning may be its only sign.
   void warn_if_still_failing(const ClientOptions& options,
                              const std::optional<std::string>& error) {
@@ -110,10 +120,9 @@ class ServerPoll final : public Scheduler::Task {
     if (now < *next_warning_at_) return;
     next_warning_at_ = now + std::chrono::minutes(1);
 
-    constexpr std::string_view prefix = "memcachedlock: ";
-    const std::string text = "majority locks that use " + server_.name() +
-                             " cannot survive another failure until you restore that server: " +
-                             error->substr(prefix.size());
+    const std::string text =
+        "majority locks that use " + server_.name() +
+        " cannot survive another failure until you restore that server: " + *error;
     if (!options.observer) return report_warning(WarningKind::degraded_quorum, text);
     notify_warning(options, WarningKind::degraded_quorum, text);
   }
