@@ -77,6 +77,14 @@ TEST_F(Renewal, TakesAFirstLockNoFurtherRoundTrip) {
   EXPECT_GT(round_trips_of_first_lock({.timeout = 1s}), fixed) << "a short lease connects early";
 }
 
+TEST_F(Renewal, ConnectsEarlyToADistantServer) {
+  sim::Process([&] {
+    sim::this_host().lag = 550ms;
+    const mcl::MemcachedClient distant(list, {.connect_timeout = 3s, .operation_timeout = 3s});
+    EXPECT_NO_THROW(mcl::with_lock(distant, "key", [] { sim::sleep(10s); }, {.timeout = 3s})());
+  }).join();
+}
+
 TEST_F(Renewal, OfManyLocksStartsFewThreadsAfterARestart) {
   sim::Server server;
   const mcl::MemcachedClient own(server.address());

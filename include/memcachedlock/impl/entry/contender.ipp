@@ -142,6 +142,8 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
     entry_.note_admitted(admission.cache_generation);
+    // A new client knows the server's latency only from here on.
+    if (spec().options.renew) connect_early_if_distant(routed_lock());
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.

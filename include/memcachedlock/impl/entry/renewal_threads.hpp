@@ -11,6 +11,9 @@ namespace memcachedlock::detail {
 /// Starts the threads that a renewal needs. If the lease is too short for its first renewal to
 /// connect, also opens that connection. Throws Unavailable, ServerError.
 void prepare_renewal(const RoutedLock& lock);
+/// Opens that connection if the server is too far away for the first renewal to connect in time. A
+/// failure is left to that renewal.
+void connect_early_if_distant(const RoutedLock& lock);
 /// Starts the threads and opens the connection for a renewal that is due soon. Returns false if
 /// that fails.
 [[nodiscard]] bool can_renew(const RoutedLock& lock);

@@ -35,6 +35,11 @@ void prepare_renewal(const RoutedLock& lock) {
   if (is_short_lease(lock.first_lease())) lock.server().open_background_connection(lock->key);
 }
 
+/// The first renewal has two thirds of the lease, and gets 16 round trips for TLS, SASL and itself.
+void connect_early_if_distant(const RoutedLock& lock) {
+  if (lock->options.timeout < 24 * lock.server().round_trips().last()) (void)can_renew(lock);
+}
+
 bool can_renew(const RoutedLock& lock) {
   try {
     start_renewal_threads(lock);
