@@ -1,6 +1,6 @@
 # Keep these settings, or a replacement pod can find the key locked and report success without
 # running the job:
-# - `--wait` is well above `--lease`, so that the replacement outlasts the lease of a crashed pod.
+# - `--wait` is well above the lease of 30 s, so that the replacement outlasts a crashed pod's lock.
 # - `podReplacementPolicy: Failed` (Kubernetes 1.29 or later) delays the replacement until the old
 #   pod has terminated.
 # - The shell's `trap` turns SIGTERM into a failure, because a job that stops early with status 0
@@ -24,7 +24,7 @@ spec:
           containers:
             - name: reports
               image: reports:1.0  # your image, with memcachedlock and the job
-              command: [memcachedlock, run, reports, --lease=30s, --wait=1m, --at-least=1h, --max-hold=2h, --conflict-exit-code=0, --]
+              command: [memcachedlock, run, reports, --wait=1m, --at-least=1h, --max-hold=2h, --conflict-exit-code=0, --]
               args: [sh, -c, 'trap "exit 143" TERM; "$@"', sh, make-reports]
               env:
                 - name: MEMCACHEDLOCK_SERVERS

@@ -25,7 +25,7 @@ assert service["selector"] == servers["selector"]["matchLabels"] == server_label
 assert {"-M", "-F"} <= set(servers["template"]["spec"]["containers"][0]["args"])
 
 guide = (pathlib.Path(directory).parent / "guide/kubernetes.md").read_text()
-guard = int(re.search(r"renewed leases of (\d+) s", guide)[1])
+guard = int(re.search(r"leases of (\d+) s", guide)[1])
 dns_cache, poll_interval, clock_error = 30, guard / 6, 5
 [server] = servers["template"]["spec"]["containers"]
 ready_after = server["readinessProbe"]["initialDelaySeconds"]
@@ -63,10 +63,10 @@ assert specs["networking.k8s.io/v1", "NetworkPolicy", "lock-servers"] == {
 
 command = container["command"] + container["args"][:-1]
 options = dict(word.split("=") for word in command if "=" in word)
-lease, wait, at_least = (int(options[name][:-1]) * {"s": 1, "m": 60, "h": 3600}[options[name][-1]]
-                         for name in ("--lease", "--wait", "--at-least"))
+wait, at_least = (int(options[name][:-1]) * {"s": 1, "m": 60, "h": 3600}[options[name][-1]]
+                  for name in ("--wait", "--at-least"))
 assert command[0] == "memcachedlock"
-assert wait > lease + 15  # a replacement pod outlasts the lease of a crashed pod
+assert wait > 30 + 15  # a replacement pod outlasts the default lease of a crashed pod
 assert at_least > cron["startingDeadlineSeconds"] + wait
 
 
@@ -87,7 +87,7 @@ with subprocess.Popen([program, *command[1:], *endless_job], stdout=subprocess.P
     assert evicted.stdout.readline() == b"started\n"
     evicted.terminate()
     assert evicted.wait() == 143
-short_hold = command_with({"--lease": "2s", "--at-least": "1s", "--max-hold": "2s"})
+short_hold = command_with({"--at-least": "1s", "--max-hold": "2s"})
 hung = subprocess.run([program, *short_hold[1:], *endless_job], timeout=120)
 assert hung.returncode == 75, hung
 
