@@ -2,6 +2,7 @@
 import argparse
 import contextlib
 import os
+import select
 import signal
 import subprocess
 import threading
@@ -13,6 +14,26 @@ _HOLD = (f'trap "" {" ".join(_SIGNALS)}; '
          'echo "${MEMCACHEDLOCK_TOKENS:-$MEMCACHEDLOCK_TOKEN}"; exec cat')
 _INTERRUPTED = [-signal.Signals["SIG" + name] for name in _SIGNALS]
 _thread = threading.local()
+
+
+class Token(str):
+    """The fencing token of a held lock."""
+
+    def __new__(cls, text, pipe):
+        token = super().__new__(cls, text)
+        token._pipe = pipe
+        return token
+
+    def __reduce__(self):
+        return str, (str(self),)  # A pipe cannot be copied or pickled.
+
+    def lost(self):
+        """Returns whether the lock was lost or its block has ended, without waiting."""
+        if self._pipe.closed:
+            return True
+        poller = select.poll()
+        poller.register(self._pipe, select.POLLIN)
+        return bool(poller.poll(0))
 
 
 class _Parser(argparse.ArgumentParser):
@@ -46,6 +67,8 @@ def _describe(key, options):
 def lock(key, *options):
     """Holds the lock on key, and yields its fencing token. The options are those of `run`.
 
+    A loss does not interrupt the block, so check token.lost() before each step of a long task.
+
     Raises RuntimeError if the lock is not acquired or is lost, or if the thread would wait for
     itself without a limit. Pass --wait if pool threads acquire locks on behalf of others, as with
     asyncio.to_thread().
@@ -60,6 +83,8 @@ def lock(key, *options):
             *_, name = (other.names & wanted.names).pop()
             raise RuntimeError(f"deadlock: this thread already holds the lock {name}; lock it only "
                                "once, or pass --wait if another thread will release it")
+    if not any(str(option).startswith("--on-lost") for option in options):
+        options += ("--on-lost=kill",)  # The command ignores SIGTERM, which would delay lost().
     command = ["memcachedlock", "run", f"--key={key}", *options, "--", "sh", "-c", _HOLD]
     while True:
         # Leaving this block closes the pipes, which ends cat and releases the lock.
@@ -75,7 +100,7 @@ def lock(key, *options):
             if line:
                 held.append(wanted)
                 try:
-                    yield line.strip()
+                    yield Token(line.strip(), holder.stdout)
                 finally:
                     held.remove(wanted)
         # Keep waiting if a signal ended the tool's wait but this process has survived it.

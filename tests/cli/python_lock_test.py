@@ -153,6 +153,27 @@ assert os.waitpid(child, 0)[1] == 0
 """
         self.assertEqual(self.start(setup).communicate("\n", timeout=60)[0], "forked\nheld\n")
 
+    def test_the_block_can_check_for_a_loss(self):
+        code = """
+import copy, sys, time
+from lock import lock
+try:
+    with lock(sys.argv[1], "--lease", "3s", "--grace", "1h") as token:
+        print(token.lost(), copy.deepcopy(token) == token, flush=True)
+        while not token.lost():
+            time.sleep(0.01)
+except RuntimeError as error:
+    print(token.lost(), error)
+"""
+        with subprocess.Popen([sys.executable, "-B", "-c", code, self.id()], cwd=EXAMPLES,
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
+            try:
+                self.assertEqual(service.stdout.readline(), "False True\n")
+                self.assertEqual(tool("break", self.id(), "--yes").returncode, 0)
+                self.finish(service, f"True the lock {self.id()} was lost: status 75\n")
+            finally:
+                service.kill()
+
     def test_best_effort_mode_needs_no_token(self):
         self.finish(self.start("", "--best-effort"), "held\n")
 
