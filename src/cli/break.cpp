@@ -26,7 +26,7 @@ bool ask_to_confirm_break(const std::string& subject, const std::string& questio
         "break requires confirmation, but standard input is not a terminal; use --yes");
   }
   prompt(fmt::format(
-      "{}If the holder is still running, it will not notice until its next renewal.\n{} [y/N] ",
+      "{}Kill the holder first, because it would keep working until its next renewal.\n{} [y/N] ",
       subject, question));
   return read_confirmation();
 }
@@ -89,6 +89,32 @@ std::string describe(BreakOutcome outcome, const LockStatus& lock, const Holder&
   return {};
 }
 
+/// Returns whether one process holds all the locks, and otherwise shows the locks of each process.
+bool is_one_process(const Holder& holder, const std::vector<LockStatus>& locks) {
+  const LocksByProcess processes = group_by_process(holder, locks);
+  if (processes.size() <= 1) return true;
+  for (const auto& [id, own_locks] : processes) {
+    prompt(fmt::format("The process whose acquisition IDs begin with {} holds:\n{}", printable(id),
+                       format_lock_table(own_locks, /*shows_server_column=*/false, false)));
+  }
+  warn(fmt::format(
+      "{} processes have the name {}, as after the restart of a container, so no lock was changed; "
+      "use break KEY for each lock of the process that has crashed",
+      processes.size(), printable(holder.to_string())));
+  return false;
+}
+
+/// Shows the locks, and asks the user to confirm unless all of them are reservations.
+bool confirm_break_of(const Holder& holder, const std::vector<LockStatus>& locks,
+                      const std::string& table) {
+  const auto count = std::ranges::count(locks, false, &LockStatus::reserved);
+  const std::string question = fmt::format("Break {} lock{} of {}?", count, count == 1 ? "" : "s",
+                                           printable(holder.to_string()));
+  if (count == 0 || ask_to_confirm_break(table, question)) return true;
+  warn("canceled; no lock was changed");
+  return false;
+}
+
 }  // namespace
 
 int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation) {
@@ -123,14 +149,9 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
   const std::vector<LockStatus>& locks = listing.locks;
   if (locks.empty()) warn_of_no_locks(holder, common.scope, listing);
 
-  const auto breakable_count = std::ranges::count(locks, false, &LockStatus::reserved);
-  const bool is_confirmed =
-      breakable_count == 0 || skips_confirmation ||
-      ask_to_confirm_break(
-          format_lock_table(locks, client.servers().size() > 1, common.color),
-          fmt::format("Break {} lock{} of {}?", breakable_count, breakable_count == 1 ? "" : "s",
-                      printable(holder.to_string())));
-  if (!is_confirmed) warn("canceled; no lock was changed");
+  const std::string table = format_lock_table(locks, client.servers().size() > 1, common.color);
+  const bool is_confirmed = is_one_process(holder, locks) &&
+                            (skips_confirmation || confirm_break_of(holder, locks, table));
 
   std::vector outcomes(locks.size(), is_confirmed ? BreakOutcome::failed : BreakOutcome::canceled);
   for_each_lock(listing, [&](std::size_t index) {

@@ -6,7 +6,9 @@
 #include <charconv>
 #include <chrono>
 #include <iterator>
+#include <optional>
 #include <set>
+#include <string_view>
 #include <tuple>
 
 #include "cli/show.hpp"
@@ -14,13 +16,26 @@
 
 namespace memcachedlock::cli {
 
-Holder Holder::parse(const std::string& text) {
+namespace {
+
+/// Removes a colon and a positive number from the end of `text`, and returns the number.
+std::optional<int> pop_id(std::string_view& text) {
   const std::size_t colon = text.rfind(':');
-  if (colon != std::string::npos && colon > 0) {
-    Holder holder{text.substr(0, colon)};
-    const char* const end = text.data() + text.size();
-    const auto result = std::from_chars(text.data() + colon + 1, end, holder.pid);
-    if (result.ptr == end && holder.pid > 0) return holder;
+  if (colon == std::string_view::npos || colon == 0) return std::nullopt;
+  int id = 0;
+  const char* const end = text.data() + text.size();
+  if (std::from_chars(text.data() + colon + 1, end, id).ptr != end || id <= 0) return std::nullopt;
+  text = text.substr(0, colon);
+  return id;
+}
+
+}  // namespace
+
+Holder Holder::parse(const std::string& text) {
+  std::string_view host = text;
+  if (const auto last_id = pop_id(host)) {
+    const int pid = pop_id(host).value_or(*last_id);
+    return {std::string(host), pid};
   }
   throw UsageError(fmt::format(
       "--holder: \"{}\" is not a holder; write HOST:PID, as in the column HOLDER of list", text));
@@ -77,6 +92,19 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
     });
   });
   return listing;
+}
+
+LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStatus>& locks) {
+  LocksByProcess groups;
+  for (const LockStatus& lock : locks) {
+    std::set<std::string> process_ids;
+    for (const Participant& one : lock.holders) {
+      const std::string& id = one.acquisition_id();
+      if (holder.is(one)) process_ids.insert(id.substr(0, id.find('.')));
+    }
+    for (const std::string& process_id : process_ids) groups[process_id].push_back(lock);
+  }
+  return groups;
 }
 
 void warn_of_no_locks(const Holder& holder, const std::string& scope, const Listing& listing) {

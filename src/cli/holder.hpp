@@ -1,7 +1,9 @@
 // Finds the locks of one process, for `list --holder` and `break --holder`.
 #pragma once
 
+#include <map>
 #include <string>
+#include <vector>
 
 #include "cli/listing.hpp"
 
@@ -9,7 +11,8 @@ namespace memcachedlock::cli {
 
 /// A process, as the tool prints it in the column HOLDER.
 struct Holder {
-  /// Parses HOST:PID. Throws UsageError.
+  /// Parses HOST:PID, or the HOST:PID:THREAD of a warning, which names the same process. Throws
+  /// UsageError.
   static Holder parse(const std::string& text);
 
   [[nodiscard]] std::string to_string() const { return host + ':' + std::to_string(pid); }
@@ -25,6 +28,12 @@ struct Holder {
 /// key.
 Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const std::string& scope,
                       milliseconds time_limit);
+
+using LocksByProcess = std::map<std::string, std::vector<LockStatus>>;
+
+/// Groups the holder's locks by the random ID of their process. A restarted container has the host
+/// name and process ID of its predecessor, so there can be several groups.
+LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStatus>& locks);
 
 /// Says that the holder has no locks, or none on the servers that were listed.
 void warn_of_no_locks(const Holder& holder, const std::string& scope, const Listing& listing);

@@ -68,8 +68,8 @@ std::string format_note(const Participant& participant) {
 }
 
 std::string format_participant(const Participant& participant) {
-  return fmt::format("process {} on {}, thread {}{}", participant.pid, participant.host,
-                     participant.thread, format_note(participant));
+  return fmt::format("process {0} on {1}, thread {2}{3} ({1}:{0})", participant.pid,
+                     participant.host, participant.thread, format_note(participant));
 }
 
 }  // namespace

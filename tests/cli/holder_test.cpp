@@ -55,14 +55,31 @@ class MajorityHolder : public Cli {
 
   /// Writes the first replica directly, because real readers would avoid a server that lags.
   [[nodiscard]] mcl::LockStatus store_ten_readers(bool are_reserved) const {
-    const long end = server.counted({"time"}) + 3600;
-    std::string record = fmt::format("mcl2 {}", end);
+    std::string operations;
     for (int index = 0; index < 10; ++index) {
-      record += fmt::format(" +reader.{}:s:3600000:{}:0:1:-:-@elsewhere:1:1!", index, end);
-      if (are_reserved) record += fmt::format(" %reader.{}:0:{}", index, end);
+      const std::string id = fmt::format("reader.{}", index);
+      operations += entry(id, "s") + (are_reserved ? reservation(id) : "");
     }
-    (void)server.ask(fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", key, record.size(), record));
+    store_replica(0, operations);
     return mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  }
+
+  /// Stores a replica of `key` that has these operations.
+  void store_replica(int rank, const std::string& operations) const {
+    const std::string item = rank == 0 ? key : fmt::format("^{}^{}", rank, key);
+    const std::string record = fmt::format("mcl2 {}{}", end_time, operations);
+    for (const LocalServer* const one : {&server, &second, &third}) {
+      if ((rank == 0) == (one == &server))
+        (void)one->ask(
+            fmt::format("set memcachedlock:{} 0 0 {}\r\n{}", item, record.size(), record));
+    }
+  }
+  /// Returns the operation that adds an entry of process 1 on the host `box`.
+  [[nodiscard]] std::string entry(const std::string& id, const std::string& capacity) const {
+    return fmt::format(" +{}:{}:3600000:{}:0:1:-:-@box:1:1!", id, capacity, end_time);
+  }
+  [[nodiscard]] std::string reservation(const std::string& id) const {
+    return fmt::format(" %{}:0:{}", id, end_time);
   }
 
   /// Counts the reads of reserving_holders(), plus any that background threads send meanwhile.
@@ -77,6 +94,7 @@ class MajorityHolder : public Cli {
   const std::string all = server.address() + "," + second.address() + "," + third.address();
   const mcl::MemcachedClient client = patient_client(all);
   const std::string key = key_at(client, server.address());
+  const long end_time = server.counted({"time"}) + 3600;
 };
 
 TEST_F(HolderOption, FreesTheLocksOfOneProcessInAllScopes) {
@@ -404,6 +422,7 @@ TEST_F(Terminal, BreakShowsAllLocksOfAHolderAndAsksOnce) {
   shell.type(command);
   ASSERT_TRUE(shell.says("Break 4 locks of " + this_process() + "? [y/N]"));
   EXPECT_TRUE(contains(shell.output(), "second")) << shell.output();
+  EXPECT_TRUE(contains(shell.output(), "Kill the holder first")) << shell.output();
   shell.type("n\n");
   ASSERT_TRUE(shell.says("status=1"));
   EXPECT_TRUE(set.extend());
@@ -420,6 +439,67 @@ TEST_F(Terminal, BreakShowsAllLocksOfAHolderAndAsksOnce) {
   EXPECT_TRUE(released.extend());
   EXPECT_EQ(inspect("job")["state"], "reserved");
   EXPECT_TRUE(inspect("first").is_null() && inspect("second").is_null());
+}
+
+TEST_F(HolderOption, AcceptsTheHolderAsWarningsAndInspectShowIt) {
+  mcl::Lock lock(patient_client(server.address()), "key");
+  lock.lock();
+  EXPECT_EQ(run({"list", "--names", "--holder", this_process() + ":17"}).output, "key\n");
+  EXPECT_TRUE(contains(run({"inspect", "key"}).output, '(' + this_process() + ')'));
+}
+
+TEST_F(HolderOption, ChangesNothingIfTwoProcessesHaveTheName) {
+  const long end = server.counted({"time"}) + 3600;
+  for (const char* const name : {"crashed", "successor"}) {
+    const std::string record =
+        fmt::format("mcl2 {0} +{1}.1:x:3600000:{0}:0:1:-:-@box:1:1", end, name);
+    (void)server.ask(
+        fmt::format("set memcachedlock:of-{} 0 0 {}\r\n{}", name, record.size(), record));
+  }
+
+  const Ended ended = run({"break", "--holder", "box:1", "--yes", "--json"});
+  EXPECT_EQ(ended.status, 1);
+  EXPECT_EQ(outcomes_in(ended),
+            (Outcomes{{"of-crashed", "canceled"}, {"of-successor", "canceled"}}));
+  for (const char* const part : {"of-crashed", "of-successor", "2 processes", "break KEY"})
+    EXPECT_TRUE(contains(ended.errors, part)) << ended.errors;
+  EXPECT_FALSE(inspect("of-successor").is_null());
+}
+
+TEST_F(MajorityHolder, LeavesTheReplicasOfASuccessorWithTheSameName) {
+  store_replica(0, entry("crashed.1", "x"));
+  store_replica(1, entry("successor.1", "x"));
+
+  EXPECT_EQ(run_at(all, {"break", key, "--yes"}).status, 0);
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  ASSERT_EQ(status.holders.size(), 1U);
+  EXPECT_EQ(status.holders[0].acquisition_id(), "successor.1");
+}
+
+TEST_F(MajorityHolder, DoesNotTakeAWaiterForAReservation) {
+  store_replica(0, entry("other.1", "x") + entry("own.1", "x"));
+  store_replica(1, entry("own.2", "x") + reservation("own.2"));
+
+  const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+  ASSERT_EQ(status.server, server.address());
+  EXPECT_TRUE(mcl::reserving_holders(client, status).empty());
+}
+
+TEST_F(MajorityHolder, FreesAHoldBesideAReservationOfTheSameProcess) {
+  for (const int rank : {0, 1}) {
+    const std::string done = fmt::format("own.1{}", rank);
+    store_replica(rank,
+                  entry(done, "s") + reservation(done) + entry(fmt::format("own.2{}", rank), "s"));
+  }
+
+  const Ended ended = run_at(all, {"break", "--holder", "box:1", "--yes", "--json"});
+  EXPECT_EQ(outcomes_in(ended), (Outcomes{{key, "freed"}})) << ended.errors;
+  for (const char* const reserved_id : {"own.10", "own.11"}) {
+    const mcl::LockStatus status = mcl::inspect(client, key).value_or(mcl::LockStatus{});
+    ASSERT_EQ(status.holders.size(), 1U);
+    EXPECT_EQ(status.holders[0].acquisition_id(), reserved_id);
+    (void)server.ask("delete memcachedlock:" + key);
+  }
 }
 
 }  // namespace

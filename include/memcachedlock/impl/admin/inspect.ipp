@@ -167,22 +167,36 @@ std::string destination_server_name(const detail::Cluster& cluster, const detail
   return destination != nullptr ? destination->name() : std::string();
 }
 
-/// Returns a text that identifies the entry's holder on every server, in the form
-/// OWNER@HOST:PID:THREAD. Omits THREAD for a MajorityLock, because different threads may have
-/// acquired its replicas (its copies on different servers).
+/// Returns a text that identifies the entry's holder on every server. It includes the process's
+/// random id, because a restarted container has the host name and process ID of its predecessor. It
+/// omits the thread for a MajorityLock, because different threads may have acquired its replicas.
 std::string holder_label(const detail::Entry& entry) {
-  if (!entry.belongs_to_majority_lock()) return entry.who;
-  const std::string_view label = entry.label();
-  return fmt::format("{}@{}", entry.owner(), label.substr(0, label.rfind(':')));
+  const std::string_view id = entry.acquisition_id;
+  const std::string_view who = entry.belongs_to_majority_lock() ? entry.owner() : entry.who;
+  return fmt::format("{} {}", id.substr(0, id.find('.')), who);
 }
 
-/// Removes the holders for which `should_remove` is true. Returns holder_label() of each.
+using Labels = std::set<std::string>;
+
+Labels labels_of_reservations(const detail::Record& record) {
+  Labels labels;
+  for (const detail::Entry& entry : record.entries)
+    if (entry.reserved) labels.insert(holder_label(entry));
+  return labels;
+}
+
+struct RemovedHolders {
+  Labels removed;
+  Labels still_reserving;  ///< The holders whose reservations remain in the record.
+};
+
+/// Removes the holders for which `should_remove` is true.
 template <class F>
-std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
-                                        const F& should_remove) {
-  std::vector<std::string> holder_labels;
+RemovedHolders remove_holders(detail::Server& server, const Key& key, const F& should_remove) {
+  RemovedHolders result;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::parse_record(server.records().read_lock(key).lock);
+    result.still_reserving = record ? labels_of_reservations(*record) : Labels();
     if (!record) break;
     const auto holder = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
       return record->holds(entry.acquisition_id) && should_remove(entry);
@@ -191,10 +205,10 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
     // The removal fails if the holder has renewed its lease since the read. Retry with a fresh
     // record in that case.
     if (!detail::remove_foreign_entry(server, key, holder->acquisition_id, holder->count)) continue;
-    holder_labels.push_back(holder_label(*holder));
+    result.removed.insert(holder_label(*holder));
     tries = 0;
   }
-  return holder_labels;
+  return result;
 }
 
 /// The status of a lock according to one server.
@@ -339,15 +353,13 @@ void erase_keys_held_at_first_server(const detail::Cluster& cluster, std::vector
 }
 
 /// Returns holder_label() of every holder that has reserved a replica of a majority lock.
-std::set<std::string> labels_of_reservations(const MemcachedClient& client, const Key& key) {
-  std::set<std::string> labels;
+Labels labels_of_reservations(const MemcachedClient& client, const Key& key) {
+  Labels labels;
   for (const Key& replica : replicas_of(client, key)) {
     detail::Server& server = detail::Cluster::of(client).server_of(replica);
     try {
       const auto record = detail::parse_record(server.records().read_lock(replica).lock);
-      if (!record) continue;
-      for (const detail::Entry& entry : record->entries)
-        if (entry.reserved) labels.insert(holder_label(entry));
+      if (record) labels.merge(labels_of_reservations(*record));
     } catch (const Error&) {
       // The other servers can still be read.
     }
@@ -428,26 +440,25 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
   const Key key = key_of(client, status);
   detail::Server& server = detail::Cluster::of(client).server_at(parse_servers(status.server)[0]);
 
+  std::vector<Participant> holders;
+  std::optional<Labels> reserved_anywhere;
   // The server may have any replica of a majority lock.
-  std::vector<detail::Entry> entries;
   for (const detail::Snapshot& snapshot :
        server.records().read_all(replicas_of(client, key), detail::no_limit)) {
-    if (const auto record = detail::parse_record(snapshot.lock))
-      entries.insert(entries.end(), record->entries.begin(), record->entries.end());
-  }
-
-  // This server may have missed a reservation that another replica shows.
-  std::set<std::string> reserved_labels;
-  const auto may_be_reserved_elsewhere = [](const detail::Entry& entry) {
-    return !entry.reserved && entry.belongs_to_majority_lock();
-  };
-  if (std::ranges::any_of(entries, may_be_reserved_elsewhere))
-    reserved_labels = labels_of_reservations(client, key);
-
-  std::vector<Participant> holders;
-  for (const detail::Entry& entry : entries) {
-    if (entry.reserved || reserved_labels.contains(holder_label(entry)))
-      holders.push_back(participant_of(entry));
+    const auto record = detail::parse_record(snapshot.lock);
+    if (!record) continue;
+    const Labels reserved_here = labels_of_reservations(*record);
+    // This server may have missed a reservation that another replica shows. If it has one of the
+    // same process, it has not, and the entry is another thread's.
+    const auto has_missed_reservation = [&](const detail::Entry& entry) {
+      const std::string label = holder_label(entry);
+      if (!entry.belongs_to_majority_lock() || reserved_here.contains(label)) return false;
+      if (!reserved_anywhere) reserved_anywhere = labels_of_reservations(client, key);
+      return reserved_anywhere->contains(label);
+    };
+    for (const detail::Entry& entry : std::span(record->entries).first(record->holders())) {
+      if (entry.reserved || has_missed_reservation(entry)) holders.push_back(participant_of(entry));
+    }
   }
   return holders;
 }
@@ -455,20 +466,21 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
 Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   detail::Cluster& cluster = detail::Cluster::of(client);
   const Key key = key_of(client, status);
-  std::vector<std::string> holder_labels;
+  RemovedHolders holders;
   const auto broken_replica = find_replica(client, key, [&](const Key& replica) {
-    holder_labels =
-        remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
-          return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
-        });
-    return !holder_labels.empty();
+    holders = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
+      return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
+    });
+    return !holders.removed.empty();
   });
   if (!broken_replica) return Broken::changed;
   // The same holders may also have entries on other servers, for a MajorityLock or during a server
-  // list change. Those entries have different acquisition ids, so match them by label.
+  // list change. Those entries have different acquisition ids, so match them by label, which a
+  // reservation that is meant to stay can share.
   const auto is_same_holder = [&](const detail::Entry& entry) {
-    return std::find(holder_labels.begin(), holder_labels.end(), holder_label(entry)) !=
-           holder_labels.end();
+    const std::string label = holder_label(entry);
+    return holders.removed.contains(label) &&
+           !(entry.reserved && holders.still_reserving.contains(label));
   };
   for (const Key& replica : replicas_of(client, key)) {
     detail::Server& server = cluster.server_of(replica);
