@@ -86,7 +86,7 @@ TEST_F(Cli, DoctorTestsOnlySizesInUseAndEvictsNothing) {
   const long writes = evicting.counted({"cmd_set"});
   FaultProxy proxy(evicting.port());
   reject_command(proxy, "stats settings");
-  EXPECT_EQ(run_at(proxy.address(), {"doctor"}).status, 1);
+  EXPECT_EQ(run_at(proxy.address(), {"doctor"}).status, 2);
   EXPECT_EQ(evicting.counted({"cmd_set"}), writes);
 }
 
@@ -168,6 +168,7 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   }
   const Ended full = run_at(small.address(), {"doctor"});
   EXPECT_NE(full.output.find("has evicted"), std::string::npos) << full.output;
+  EXPECT_EQ(full.status, 2);
 }
 
 /// Checks that `doctor` passes a server that reports this version and setting, and returns its

@@ -8,6 +8,7 @@
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/fill_until_eviction.hpp"
 
 namespace servers_test {
 namespace {
@@ -139,6 +140,20 @@ TEST_F(CliList, DoctorWarnsOfWhatIsAnotherServerOnEachHost) {
   EXPECT_NE(doctor.output.find(server.address() + " refers to a different server on each host"),
             std::string::npos)
       << doctor.output;
+}
+
+TEST_F(Cli, AServerThatHasEvictedItemsCanBeLeftButIsNoTarget) {
+  const LocalServer evicting({"-m", "8", "-I", "512k"});
+  fill_until_eviction(evicting);
+
+  const Ended refused = run({"servers", "move", "--to", evicting.address(), "--yes"});
+  EXPECT_EQ(refused.status, 78);
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "has evicted items", refused.errors);
+  EXPECT_EQ(evicting.get("memcachedlock:^server"), "");
+
+  const Ended left =
+      run_at(evicting.address(), {"servers", "move", "--to", server.address(), "--wait=2s", "-y"});
+  EXPECT_EQ(left.status, 0) << left.errors;
 }
 
 }  // namespace

@@ -83,6 +83,12 @@ void check_server_can_take_part(MembershipTracker& membership_tracker,
     if (lacks_cas(view)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", view.server->name()));
     }
+    if (has_server(new_list, *view.server) && view.server->clock_reader().has_evicted()) {
+      problems.push_back(fmt::format(
+          "{} has evicted items, so clients would refuse it; restart it with -M and dedicate it to "
+          "locks",
+          view.server->name()));
+    }
     check_addresses(membership_tracker, *view.server, placeholder_key());
   } catch (const Error& error) {
     problems.emplace_back(error.what());
