@@ -100,6 +100,16 @@ TEST(KeyListing, ABusyServerIsAskedAgain) {
   }));
 }
 
+TEST(KeyListing, ASlowDumpIsNotBlamedOnTheNetwork) {
+  const ScriptedServer silent([](const std::string&) { return ""; });
+  const auto message = message_of<mcl::Unavailable>([&] {
+    (void)mcl::detail::list_items({"127.0.0.1", static_cast<std::uint16_t>(silent.port())},
+                                  {.connect_timeout = patience, .operation_timeout = 50ms},
+                                  "p:", patience);
+  });
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "its key listing paused", message);
+}
+
 TEST(KeyListing, ARefusalNamesItsCause) {
   const std::vector<std::pair<std::string, std::string>> cases{
       {"ERROR metadump not allowed", "started with -X"},

@@ -71,7 +71,12 @@ bool receive_dump_chunk(RawSocket& socket, std::string& bytes, Clock::time_point
       // If the server closes the connection before it has read the `version` command, the client
       // sees a TCP reset instead of a normal end of file.
       if (failure.kind == Failure::Kind::disconnected) return false;
-      if (failure.kind != Failure::Kind::timeout || Clock::now() >= deadline) throw;
+      if (failure.kind != Failure::Kind::timeout) throw;
+    }
+    if (Clock::now() >= deadline) {
+      throw Failure(Failure::Kind::timeout,
+                    "its key listing paused for a whole network timeout, which a large hash table "
+                    "or a heavy load can cause; raise ClientOptions::operation_timeout");
     }
     socket.send("version\r\n", deadline);
   }
