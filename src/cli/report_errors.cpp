@@ -36,6 +36,9 @@ int report_errors(const std::function<int()>& action) {
     return report_failure(status::usage_error, error_message(error));
   } catch (const Unavailable& error) {
     return report_failure(status::unavailable, error_message(error));
+  } catch (const RestartGuardTimeout& error) {
+    return report_failure(status::unavailable,
+                          error_message(error) + "; try again then, or set a longer --wait");
   } catch (const ServersDiffer& error) {
     return report_failure(status::clients_disagree, error_message(error));
   } catch (const SlotsDiffer& error) {

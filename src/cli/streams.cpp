@@ -24,6 +24,13 @@ void open_standard_streams() noexcept {
   }
 }
 
+void close_standard_output() noexcept {
+  // Replace the descriptor instead of closing it, so that no socket can take its number.
+  const int null_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+  dup2(null_fd, STDOUT_FILENO);
+  close(null_fd);
+}
+
 namespace {
 
 [[noreturn]] void throw_output_error() {

@@ -16,6 +16,8 @@ struct OutputError : std::runtime_error {
 /// get its descriptor number, and messages would be written to that socket. The replacements are
 /// close-on-exec, so the command does not inherit them.
 void open_standard_streams() noexcept;
+/// Closes this process's copy of standard output, so that its reader can reach the end of the file.
+void close_standard_output() noexcept;
 
 /// Writes to standard output without flushing. Throws OutputError.
 void print(std::string_view text);

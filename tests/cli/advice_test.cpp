@@ -195,11 +195,15 @@ TEST_F(Cli, InspectMentionsScopesOnlyOnATerminal) {
   EXPECT_FALSE(contains(run({"inspect", "job"}).errors, "--scope"));
 }
 
-TEST_F(Cli, AJobThatTheRestartGuardSkipsGetsAWarningEvenWithStatusZero) {
-  const Ended ended =
-      run({"run", "job", "--strict", "--lease", "1h", "-n", "-E", "0", "--", "false"});
-  EXPECT_EQ(ended.status, 0);
-  EXPECT_TRUE(contains(ended.errors, "the lease duration plus one minute"));
+TEST_F(Cli, TheRestartGuardIsAnOutageWhateverTheConflictStatus) {
+  for (const char* const option : {"--no-wait", "--wait=100ms", "-nF"}) {
+    for (const char* const mode : {"--strict", "--majority"}) {
+      const Ended ended = run({"run", "job", mode, "--lease=1h", option, "-E", "0", "--", "false"});
+      EXPECT_EQ(ended.status, 69) << option << ' ' << mode;
+      EXPECT_TRUE(contains(ended.errors, "the restart guard ends in")) << ended.errors;
+      EXPECT_TRUE(contains(ended.errors, "set a longer --wait")) << ended.errors;
+    }
+  }
 }
 
 }  // namespace

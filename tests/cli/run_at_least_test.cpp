@@ -21,7 +21,7 @@ TEST_F(Cli, AShortJobIsNotDoneTwice) {
   EXPECT_EQ(inspect("job")["state"], "reserved");
   // The minimum lock time may be longer than the default lease.
   EXPECT_EQ(run({"run", "other", "--at-least", "1m", "--", "true"}).status, 0);
-  EXPECT_EQ(inspect("other")["timeout_ms"], 60'000);
+  EXPECT_EQ(inspect("other")["state"], "reserved");
 }
 
 // Promise: after a failure another host can run the job at once, unless --even-if-failed is given.
@@ -121,6 +121,15 @@ TEST_F(Cli, AReservationThatFailsForAWholeLeaseIsReported) {
   server.stop();
   std::ofstream(file("go")) << "";
   EXPECT_PRED_FORMAT2(testing::IsSubstring, "the job may run again", job.wait().errors);
+}
+
+TEST_F(Cli, AtLeastLengthensTheDefaultLeaseOnlyIfItAppliesAfterAFailure) {
+  const std::string script = wait_for(file("never"));
+  const Program plain(line({"run", "plain", "--at-least", "23h", "-c", script}));
+  const Program failed(
+      line({"run", "failed", "--at-least", "23h", "--even-if-failed", "-c", script}));
+  EXPECT_EQ(holder_of("plain")["timeout_ms"], 30'000);
+  EXPECT_EQ(holder_of("failed")["timeout_ms"], 23 * 3'600'000);
 }
 
 }  // namespace
