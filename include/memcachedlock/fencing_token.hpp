@@ -27,7 +27,7 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
 
   /// Returns a placeholder token that is lower than any holder's token and that fence() always
   /// rejects. A lock object returns this token if its lock belongs to a thread other than the
-  /// caller. BasicLock describes which thread a lock belongs to.
+  /// caller. LockBase describes which thread a lock belongs to.
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
   /// Returns the placeholder token that every holder gets in best-effort mode
   /// (ClientOptions::best_effort), which cannot issue increasing tokens. It is lower than any real

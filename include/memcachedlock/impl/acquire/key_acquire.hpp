@@ -71,7 +71,7 @@ class KeyAcquire : public Operation {
  public:
   ~KeyAcquire() override;
 
-  /// Throws what BasicLock::lock() throws, except TimedOut.
+  /// Throws what LockBase::lock() throws, except TimedOut.
   std::optional<NextStep> step(bool cancelled) final;
   /// Abandons the acquire. If a `contended` event was sent, also sends the matching `given_up`
   /// event.

@@ -92,7 +92,7 @@ class HoldTable {
   };
 
   /// The state that only asynchronous calls need. It is allocated on first use, because State must
-  /// fit in the fixed storage of a BasicLock.
+  /// fit in the fixed storage of a LockBase.
   struct AsyncState {
     const OwnerId owner = OwnerId::unique();  ///< the owner that asynchronous acquires use
     /// The result of claim_for_call(). It points to the process_generation() of the call, because a

@@ -15,7 +15,7 @@
 namespace memcachedlock::detail {
 
 /// The keys of a lock object, and its holds (one for each successful acquire that has not been
-/// released). The public operations are documented in BasicLock.
+/// released). The public operations are documented in LockBase.
 ///
 /// Thread-safe, except for moves and the destructor.
 class LockCore {

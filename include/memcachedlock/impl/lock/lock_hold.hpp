@@ -18,8 +18,9 @@ namespace memcachedlock::detail {
 /// The immutable keys of a lock object, each with its options. The options are the same for all
 /// keys, except when DeferredWaits combines the keys of several lock objects into one LockKeys.
 struct LockKeys {
-  SmallArray<SharedSpec> specs;  ///< in the order in which all clients lock them
-  bool is_set = false;           ///< true for a LockSet, even if it has only one key
+  SmallArray<SharedSpec> specs;               ///< in the order in which all clients lock them
+  bool is_set = false;                        ///< true for a LockSet, even if it has only one key
+  std::vector<std::string> listed_keys = {};  ///< LockSet::keys()
 
   [[nodiscard]] const LockSpec& first() const noexcept { return *specs[0]; }
 };

@@ -14,10 +14,10 @@ namespace memcachedlock::detail {
 [[nodiscard]] std::shared_ptr<const LockKeys> make_single_lock_keys(
     std::shared_ptr<Cluster> cluster, std::string_view key, const LockOptions& options,
     LockType type, FirstLease first_lease);
-/// Creates the LockKeys of a LockSet, and removes duplicates from `keys`. Throws InvalidKey or
+/// Creates the LockKeys of a LockSet, without duplicates. Throws InvalidKey or
 /// InvalidOption.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
-                                                           std::vector<std::string>& keys,
+                                                           std::vector<std::string> keys,
                                                            const LockOptions& options,
                                                            LockType type, FirstLease first_lease);
 

@@ -42,7 +42,7 @@ std::shared_ptr<const LockKeys> make_single_lock_keys(std::shared_ptr<Cluster> c
 }
 
 std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
-                                             std::vector<std::string>& keys,
+                                             std::vector<std::string> keys,
                                              const LockOptions& options, LockType type,
                                              FirstLease first_lease) {
   if (keys.empty()) throw InvalidKey("a multi-key lock needs at least one key");
@@ -69,7 +69,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   if (first_lease.is_provisional) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();
-  *set = {SmallArray<SharedSpec>(keys_by_item_name.size()), true};
+  *set = {SmallArray<SharedSpec>(keys_by_item_name.size()), true, std::move(keys)};
   std::ranges::transform(keys_by_item_name, set->specs.begin(), [&](auto& one) {
     return std::make_shared<const LockSpec>(cluster, std::move(one.second), options, type,
                                             first_lease);
