@@ -13,10 +13,12 @@
 
 namespace memcachedlock {
 
+namespace detail {
+struct DiagnosisWriter;
+}  // namespace detail
+
 /// The result of diagnose() for one server.
 struct Diagnosis {
-  std::string trouble;  ///< The value of problem().
-
   std::string version;  ///< The memcached version.
   /// The median round-trip time on an open connection.
   std::chrono::nanoseconds round_trip_p50{0};
@@ -25,12 +27,11 @@ struct Diagnosis {
   /// The server's wall clock minus this host's. It is accurate to about 2 s, because the server's
   /// clock counts whole seconds.
   std::chrono::seconds clock_offset{0};
-  bool used = false;  ///< The value of has_served_locks().
   /// The time since locks were first used on this server, or std::nullopt if unknown. Uses before
   /// the latest restart or flush do not count.
   std::optional<std::chrono::milliseconds> epoch_age;
   /// Whether the server reports its settings, which some managed services do not. If false,
-  /// `compare_and_swap`, `evicts` and `login` are meaningless.
+  /// `compare_and_swap`, `evicts`, `allows_flush`, `is_proxy` and needs_login() are meaningless.
   bool tells_settings = true;
 
   /// Whether compare-and-swap is enabled. Locks require it, so do not run memcached with `-C`.
@@ -46,7 +47,8 @@ struct Diagnosis {
   std::uint64_t items = 0;             ///< The number of items, whether locks or not.
   std::uint64_t connections = 0;       ///< The number of open connections.
   std::uint64_t most_connections = 0;  ///< The connection limit (`-c`), or 0 if unknown.
-  bool login = false;                  ///< The value of needs_login().
+  bool allows_flush = false;           ///< Whether `flush_all` is enabled. `-F` disables it.
+  bool is_proxy = false;               ///< Whether the server runs memcached's built-in proxy.
 
   /// The server list that is stored on this server. It is `OLD > NEW` during a server list change,
   /// and empty if no list has been stored yet.
@@ -79,11 +81,18 @@ struct Diagnosis {
 
   /// Returns why the server cannot be used for locks and how to fix that, or an empty string if it
   /// can be used. If there is a problem, the other members may be unset.
-  [[nodiscard]] const std::string& problem() const noexcept { return trouble; }
+  [[nodiscard]] const std::string& problem() const noexcept { return problem_; }
   /// Returns whether locks have been used on this server since it was last started or flushed.
-  [[nodiscard]] bool has_served_locks() const noexcept { return used; }
+  [[nodiscard]] bool has_served_locks() const noexcept { return has_served_locks_; }
   /// Returns whether the server requires authentication.
-  [[nodiscard]] bool needs_login() const noexcept { return login; }
+  [[nodiscard]] bool needs_login() const noexcept { return needs_login_; }
+
+ private:
+  friend struct detail::DiagnosisWriter;
+
+  std::string problem_;
+  bool has_served_locks_ = false;
+  bool needs_login_ = false;
 };
 
 /// Checks whether one of the client's servers is suitable for locks, and measures its latency.
@@ -95,7 +104,8 @@ struct Diagnosis {
 /// one after another. It reports a problem if the server lacks compare-and-swap, stores nothing,
 /// reorders commands, keeps expired items or is a load balancer. Only the round-trip times,
 /// `compare_and_swap`, `notified` and the certificate fields are set. If the address supports
-/// `stats`, so are `version` and `clock_offset`, which for a proxy describe the proxy itself.
+/// `stats`, so are `version`, `is_proxy` and `clock_offset`, which for a proxy describe the proxy
+/// itself.
 /// @param rounds The number of round trips to time, from 1 to 1,000,000 (default: 100). The
 ///   measurement stops after 2 s.
 /// @throws InvalidServers if `server` is not in the client's server list.

@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "memcachedlock/client.hpp"
@@ -20,17 +21,23 @@ namespace memcachedlock {
 
 /// A thread that holds a lock or is waiting for it.
 struct Participant {
-  std::string token;      ///< The value of acquisition_id(). This is not a fencing token.
+  Participant() = default;
+  /// Constructs a participant with this acquisition_id().
+  explicit Participant(std::string id) : acquisition_id_(std::move(id)) {}
+
   std::string host;       ///< The host name, from gethostname().
   int pid = 0;            ///< The process ID on that host.
   int thread = 0;         ///< The ID of the thread that requested the lock, from gettid().
   std::string note = {};  ///< The unmodified LockOptions::note.
 
   /// Returns the unique ID of this acquisition.
-  [[nodiscard]] const std::string& acquisition_id() const noexcept { return token; }
+  [[nodiscard]] const std::string& acquisition_id() const noexcept { return acquisition_id_; }
 
   /// Returns whether both objects describe the same acquisition.
   friend bool operator==(const Participant&, const Participant&) = default;
+
+ private:
+  std::string acquisition_id_;
 };
 
 /// Returns the prefix of Participant::acquisition_id() that all acquisitions by this process share.

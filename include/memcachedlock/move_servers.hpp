@@ -10,6 +10,7 @@
 #include <stop_token>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "memcachedlock/client.hpp"
@@ -18,8 +19,11 @@ namespace memcachedlock {
 
 /// One server's view of the server list, as returned by show_servers().
 struct ServerState {
+  ServerState() = default;
+  /// Constructs the state of a server with this problem().
+  explicit ServerState(std::string error) : problem_(std::move(error)) {}
+
   std::string server;   ///< Address of the server, as spelled in the server list.
-  std::string trouble;  ///< Same as problem().
   std::string list;     ///< Current server list. Empty if no lock has used this server yet.
   std::string next;     ///< New server list during a server list change, otherwise empty.
   bool in_use = false;  ///< Whether `list` or `next` contains this server. False after its removal.
@@ -30,7 +34,10 @@ struct ServerState {
   std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients have used.
 
   /// Returns why the server could not be queried or its response was invalid. Empty on success.
-  [[nodiscard]] const std::string& problem() const noexcept { return trouble; }
+  [[nodiscard]] const std::string& problem() const noexcept { return problem_; }
+
+ private:
+  std::string problem_;
 };
 
 /// Returns each server's view of the server list, without modifying anything.

@@ -206,5 +206,15 @@ TEST_F(Cli, TheRestartGuardIsAnOutageWhateverTheConflictStatus) {
   }
 }
 
+TEST_F(Cli, TheTimeoutOptionOfFlockIsAnErrorThatNamesBothMeanings) {
+  for (const Words& words : {Words{"run", "job", "--timeout", "5", "--", "true"},
+                             Words{"run", "--timeout", "5", "job", "--", "true"},
+                             Words{"run", "job", "--timeout=5", "-c", "true"}}) {
+    const Ended ended = run(words);
+    EXPECT_EQ(ended.status, 64);
+    EXPECT_TRUE(contains(ended.errors, "--wait to limit the wait, or --lease")) << ended.errors;
+  }
+}
+
 }  // namespace
 }  // namespace advice_test

@@ -36,7 +36,7 @@ TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
       {{"inspect", "-key"}, "--key="},
       {{"run", "job", "--lease", "-1s", "--", "true"}, "-1s"},
       {{"run", "job", "--lease", "0s", "--", "true"}, "--lease is 0 ms"},
-      {{"run", "job", "--timeout", "9000h", "--", "true"}, "--lease"},
+      {{"run", "job", "--lease", "9000h", "--", "true"}, "--lease"},
       {{"run", "job", "--lease", "10s", "--max-hold", "5s", "--", "true"}, "--max-hold"},
       {{"run", "job", "--majority", "--max-hold", "0.4ms", "--", "true"}, "is 1 ms"},  // not 0
       {{"--scope"}, "--scope"},
@@ -127,7 +127,7 @@ TEST_F(Cli, StreamsThatTakeNothing) {
     EXPECT_EQ(shell(std::string("$P frobnicate ") + closed).status, 64);
     EXPECT_EQ(shell(std::string("$P run job --shell 'exit 9' ") + closed).status, 9);
     // `run` writes to standard error while the command runs, because the lock is lost.
-    EXPECT_EQ(shell("$P run job --timeout 1s --on-lost ignore --shell '" +
+    EXPECT_EQ(shell("$P run job --lease 1s --on-lost ignore --shell '" +
                     ("$P break job --yes; sleep 0.6; exit 9' " + std::string(closed)))
                   .status,
               9);

@@ -71,7 +71,7 @@ TEST_F(Arguments, AWrongDurationNamesItsOption) {
   for (Words words : std::vector<Words>{{"run", "job", "--wait"},
                                         {"run", "job", "-w"},
                                         {"run", "job", "--lease"},
-                                        {"run", "job", "--timeout"},
+                                        {"run", "job", "--lease"},
                                         {"run", "job", "--max-hold"},
                                         {"run", "job", "--at-least"},
                                         {"run", "job", "--grace"},

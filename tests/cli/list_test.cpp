@@ -93,8 +93,9 @@ TEST_F(Cli, ListDoesNotMistakeTheDigestOfAReplicaForAKey) {
   lock.lock();
   const mcl::Key key("memcachedlock:", "", text);
   const std::string record = server.get(key.item()) + second.get(key.item());
-  const std::string store_replica = "set " + key.copy("memcachedlock:", 1).item() + " 0 0 " +
-                                    std::to_string(record.size()) + "\r\n" + record;
+  const std::string store_replica = "set " +
+                                    mcl::detail::replica_key(key, "memcachedlock:", 1).item() +
+                                    " 0 0 " + std::to_string(record.size()) + "\r\n" + record;
   (void)server.ask(store_replica);
   (void)second.ask(store_replica);
 

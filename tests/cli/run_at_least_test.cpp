@@ -39,7 +39,7 @@ TEST_F(Cli, AJobThatHasFailedKeepsNobodyOut) {
 }
 
 TEST_F(Cli, ACommandThatCannotBeginKeepsNobodyOut) {
-  const Words long_job{"run", "job", "--no-wait", "--at-least", "1h", "--timeout", "1h", "--"};
+  const Words long_job{"run", "job", "--no-wait", "--at-least", "1h", "--lease", "1h", "--"};
   Words words = long_job;
   words.emplace_back("/no/such/command");
   EXPECT_EQ(run(words).status, 127);

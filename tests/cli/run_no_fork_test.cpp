@@ -38,7 +38,7 @@ TEST_F(Cli, WithoutAForkItsDeathFreesTheLockAndALossEndsIt) {
   killed.wait();
   EXPECT_TRUE(becomes_free("job"));
   Program lost(
-      line({"run", "job", "--no-fork", "--timeout", "3s", "--shell", "echo up; exec sleep 1000"}));
+      line({"run", "job", "--no-fork", "--lease", "3s", "--shell", "echo up; exec sleep 1000"}));
   ASSERT_TRUE(lost.says("up"));
   (void)server.ask("delete memcachedlock:job\r\n");
   EXPECT_EQ(lost.wait().status, 128 + SIGTERM);

@@ -74,7 +74,7 @@ TEST_F(CliList, AddingAServer) {
     const std::string name = "k" + std::to_string(i);
     if (mcl::MemcachedClient(both).server_of(name).to_string() == second.address()) moving = name;
   }
-  Program holder(line({"run", moving, "--timeout", "6s", "--shell", wait_for(file("end"))}));
+  Program holder(line({"run", moving, "--lease", "6s", "--shell", wait_for(file("end"))}));
   EXPECT_EQ(holder_of(moving)["moves_to"], second.address());
   for (const Words& words : {Words{"list"}, Words{"top", "--count", "1"}}) {
     const std::string table = run(words).output;

@@ -162,7 +162,7 @@ TEST_F(Answers, TwoServersBehindOneAddressAreAnError) {
         << error_text;
   }
   const mcl::Diagnosis found = mcl::diagnose(client, client.servers().front(), 1);
-  EXPECT_NE((found.differs + found.trouble).find("several memcached servers respond"),
+  EXPECT_NE((found.differs + found.problem()).find("several memcached servers respond"),
             std::string::npos);
 }
 
@@ -194,7 +194,7 @@ TEST_F(Answers, OfMemcachedsOwnProxyAreReported) {
 TEST_F(Answers, ThatRefuseSettingsAreNotGuessedAt) {
   answer("stats settings", "ERROR\r\n");
   const mcl::Diagnosis found = mcl::diagnose(client, client.servers().front(), 1);
-  EXPECT_EQ(found.trouble, "");
+  EXPECT_EQ(found.problem(), "");
   EXPECT_FALSE(found.tells_settings);
   EXPECT_FALSE(found.evicts);
   EXPECT_GT(found.most_connections, found.connections);

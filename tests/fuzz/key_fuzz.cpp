@@ -22,7 +22,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string& item = key.item();
     const bool plain =
         std::all_of(item.begin(), item.end(), [](char c) { return c > ' ' && c <= '~'; });
-    if (!plain || item.size() > 250 || item == Key::server_item("prefix:")) std::abort();
+    if (!plain || item.size() > 250 || item == memcachedlock::detail::metadata_item("prefix:"))
+      std::abort();
     const std::string place = "-@host:1:2" + detail::lock_name_suffix(scope, key);
     const std::string name = detail::parse_key_name(place, "prefix:", item);
     const auto meant = detail::candidate_keys("prefix:", {}, name.empty() ? item.substr(7) : name);

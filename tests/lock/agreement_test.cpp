@@ -341,7 +341,7 @@ TEST_F(Moving, ShowReportsTheStateOfEachServer) {
   const auto all = mcl::show_servers(patient_client(ab));
   ASSERT_EQ(all.size(), 3U);
   for (const mcl::ServerState& one : all) {
-    EXPECT_EQ(one.trouble, "");
+    EXPECT_EQ(one.problem(), "");
     EXPECT_TRUE(one.in_use && one.confirmed);
     EXPECT_EQ(one.list, all[0].list);
     EXPECT_EQ(std::count(one.next.begin(), one.next.end(), ','), 2);

@@ -10,5 +10,5 @@ class UnexposedLock final : public mcl::BasicLock {
   UnexposedLock(const mcl::MemcachedClient& client, std::string_view key,
                 const mcl::ZLockOptions& options = {})
       : BasicLock(client, key, options.lock_options(), mcl::LockType::zlock,
-                  {.is_provisional = true}) {}
+                  {.is_unexposed = true}) {}
 };

@@ -252,7 +252,8 @@ TEST(PendingCalls, KeepNoMemoryForPastKeys) {
     for (int key = first; key < end; ++key) {
       const auto spec = std::make_shared<const LockSpec>(
           cluster, Key("pending:", "", std::to_string(key)), LockOptions{}, LockType::lock);
-      EXPECT_TRUE(PendingCall::join(spec, OwnerId::this_thread().resolved(),
+      EXPECT_TRUE(PendingCall::join(spec,
+                                    memcachedlock::detail::resolve_owner(OwnerId::this_thread()),
                                     PendingCall::Limit::applies, std::nullopt));
     }
   };

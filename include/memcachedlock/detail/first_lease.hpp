@@ -11,9 +11,9 @@ namespace memcachedlock::detail {
 /// extends it while the lock is held (PROTOCOL.md, "Rules of growing leases").
 struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
-  /// Whether the library chose the short lease by itself, as an optimization. The application
-  /// expects a lease of the full `timeout` in that case, so it must never see the short one.
-  bool is_provisional = false;
+  /// Whether the application cannot see the lease, so that the library may start it short as an
+  /// optimization. The application expects a lease of the full `timeout` in that case.
+  bool is_unexposed = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -146,11 +146,11 @@ TEST_F(Sets, GivingUpLeavesTheQueueBehindIt) {
     EXPECT_EQ(next.release(), mcl::Release::released);
   });
   sim::await([&] { return sim::waiters(server, "a") == 1; });
-  const std::string held = mcl::inspect(watching, "a")->holders.front().token;
+  const std::string held = mcl::inspect(watching, "a")->holders.front().acquisition_id();
   stop.request_stop();
   waiting.join();
   const auto status = mcl::inspect(watching, "a");
-  EXPECT_TRUE(!status || status->holders.front().token != held);
+  EXPECT_TRUE(!status || status->holders.front().acquisition_id() != held);
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { behind.join(); }), 0s, 10ms));
 }
 

@@ -38,7 +38,7 @@ TEST(Simulator, GivesEachProcessItsOwnStaticVariables) {
 }
 
 TEST(Simulator, GivesEachThreadItsOwnThreadLocalVariables) {
-  const auto owner = [] { return mcl::OwnerId::this_thread().resolved(); };
+  const auto owner = [] { return mcl::detail::resolve_owner(mcl::OwnerId::this_thread()); };
   const mcl::OwnerId own = owner();
   std::jthread([&] { EXPECT_NE(owner(), own); }).join();
   EXPECT_EQ(owner(), own);

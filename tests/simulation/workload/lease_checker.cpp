@@ -2,6 +2,7 @@
 
 #include <span>
 
+#include "memcachedlock/impl/base/owner_and_note.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 #include "wire/record.hpp"
@@ -121,8 +122,9 @@ bool LeaseChecker::has_reentered_lease_of(const Attempt& other, const Attempt& h
   const bool is_lease_known = hold.entered < hold.asked;
   if (!was_in_flight || is_lease_known) return false;
 
-  const auto held = last_held_.find(
-      holder_id("memcachedlock:" + key_name(key), hold.host->name, hold.options.owner.word()));
+  const auto held =
+      last_held_.find(holder_id("memcachedlock:" + key_name(key), hold.host->name,
+                                memcachedlock::detail::encode_owner(hold.options.owner.name())));
   return held != last_held_.end() && held->second >= other.asked && held->second < hold.asked;
 }
 

@@ -28,9 +28,9 @@ template <class... ConflictErrors>
 class ZLockSet : public LockSet {
  public:
   ZLockSet(const MemcachedClient& client, std::vector<std::string> keys, ZLockOptions&& options,
-           LeaseIs lease_visibility)
+           Exposure exposure)
       : LockSet(client, std::move(keys), options.lock_options(), LockType::zlock,
-                first_lease_of(options, lease_visibility)),
+                first_lease_of(options, exposure)),
         options_(std::make_shared<const ZLockOptions>(std::move(options))) {
     check_zlock_options(*options_);
   }
@@ -56,9 +56,8 @@ struct ZLockedCallRunner {
 
     // The lock may start with a short lease that is extended later, but only if the function takes
     // no Lease parameter and so cannot notice the shorter lease. See first_lease_of().
-    constexpr LeaseIs lease_visibility =
-        TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
-    AnyLock lock(client.current(), keys, ZLockOptions(options), lease_visibility);
+    constexpr Exposure exposure = TakesLease<F&, Args...> ? Exposure::exposed : Exposure::unexposed;
+    AnyLock lock(client.current(), keys, ZLockOptions(options), exposure);
 
     // Only the last attempt may move from the arguments.
     const auto body =

@@ -283,7 +283,7 @@ void KeyAcquire::notify_contended() {
   Event event;
   event.kind = EventKind::contended;
   event.wait = wait_event_id(started_at_);
-  if (StandbyScope::is_active()) event.detail = Event::standby_detail;
+  if (StandbyScope::is_active()) event.detail = standby_text;
   routed_lock().notify(event);
 }
 
@@ -348,7 +348,7 @@ void KeyAcquire::notify_outcome(EventKind kind, std::string_view detail, GiveUp 
   event.give_up = reason;
   if (kind == EventKind::acquired) {
     event.token = result_.lease->fencing_token_for_events();
-    if (StandbyScope::is_active()) event.detail = Event::standby_detail;
+    if (StandbyScope::is_active()) event.detail = standby_text;
   }
   routed_lock().notify(event);
 }

@@ -77,11 +77,11 @@ class ReentryTable {
   struct OwnerAndLock;
   struct OwnerAndLockView {
     const LockSpec& lock;
-    std::uint64_t owner_number;  // The owner's OwnerId::number().
+    std::uint64_t owner_number;  // The owner's owner_number().
     std::string_view owner;      // The owner's name, which is empty for an unnamed owner.
 
     OwnerAndLockView(const LockSpec& spec, const OwnerId& owner_id)
-        : lock(spec), owner_number(owner_id.number()), owner(owner_id.name()) {}
+        : lock(spec), owner_number(detail::owner_number(owner_id)), owner(owner_id.name()) {}
     OwnerAndLockView(const OwnerAndLock& table_key)
         : lock(*table_key.lock), owner_number(table_key.owner_number), owner(table_key.owner) {}
     [[nodiscard]] std::size_t hash() const {

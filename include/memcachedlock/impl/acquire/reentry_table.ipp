@@ -127,7 +127,7 @@ std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& ow
     const MutexLock lock(table_shard.mutex);
     for (const auto& [table_key, lease] : table_shard.leases) {
       const bool belongs_to_owner =
-          table_key.owner_number == owner.number() && table_key.owner == owner.name();
+          table_key.owner_number == owner_number(owner) && table_key.owner == owner.name();
       if (belongs_to_owner && lease->reentry.hold_count > 0) leases.push_back(lease);
     }
   }

@@ -14,10 +14,16 @@
 #include "../platform/process.hpp"
 #include "../server/metadata_store.hpp"
 #include "../waiting/waker.hpp"
-#include "memcachedlock/detail/server_settings.hpp"
+#include "memcachedlock/detail/storage_problem.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
+
+struct detail::DiagnosisWriter {
+  static std::string& problem(Diagnosis& result) { return result.problem_; }
+  static bool& has_served_locks(Diagnosis& result) { return result.has_served_locks_; }
+  static bool& needs_login(Diagnosis& result) { return result.needs_login_; }
+};
 
 namespace {
 
@@ -126,8 +132,11 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   result.tells_settings = !settings.empty();
   result.compare_and_swap = text_stat(settings, "cas_enabled") != "no";
   result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
-  result.login = text_stat(settings, "auth_enabled_sasl") == "yes" ||
-                 text_stat(settings, "auth_enabled_ascii") == "yes";
+  result.allows_flush = text_stat(settings, "flush_enabled") == "yes";
+  result.is_proxy = text_stat(settings, "proxy_enabled") == "yes";
+  detail::DiagnosisWriter::needs_login(result) =
+      text_stat(settings, "auth_enabled_sasl") == "yes" ||
+      text_stat(settings, "auth_enabled_ascii") == "yes";
   result.evictions = numeric_stat(stats, "evictions");
   result.flushes = numeric_stat(stats, "cmd_flush");
   result.out_of_memory = numeric_stat(stats, "store_no_memory");
@@ -139,7 +148,7 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
       std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
   const auto metadata = server.records().read(unused_key).metadata;
-  result.used = metadata.has_value();
+  detail::DiagnosisWriter::has_served_locks(result) = metadata.has_value();
   if (metadata && metadata->parsed) {
     result.list = metadata->parsed->lists();
     result.longest_lease = metadata->parsed->max_lease;
@@ -193,7 +202,7 @@ void check_writes(detail::Server& server) {
   bool was_any_stored = false;
   for (int attempt = 0; attempt < attempts; ++attempt) {
     const Key key =
-        *Key::from_item(prefix, fmt::format("{}^doctor{}", prefix, detail::random_bits()));
+        *detail::key_from_item(prefix, fmt::format("{}^doctor{}", prefix, detail::random_bits()));
     std::string expected = "order";
     std::vector<detail::Connection::Write> writes{
         {.key = key.item(), .command = Command::add, .value = expected, .expiry = ttl_seconds}};
@@ -246,7 +255,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     // Choose an item name that no lock uses. Item names have the form PREFIX + SCOPE^KEY, or PREFIX
     // + KEY without a scope. No lock can be named PREFIX + "^doctor", because its scope would be
     // empty, and a key that itself contains '^' is hashed.
-    const Key unused_key = *Key::from_item(prefix, prefix + "^doctor");
+    const Key unused_key = *detail::key_from_item(prefix, prefix + "^doctor");
     if (client.options().best_effort) {
       result.tells_settings = false;
       check_writes(server);
@@ -254,6 +263,8 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       // twemproxy closes the connection on `stats`, which the client must not count as an outage.
       detail::Server probe(address, client.options());
       set_version_and_clock(optional_statistics(probe, ""), result);
+      result.is_proxy = !result.version.empty() &&
+                        text_stat(optional_statistics(probe, "settings"), "proxy_enabled") == "yes";
     } else {
       read_statistics_and_metadata(client, server, unused_key, result);
     }
@@ -269,17 +280,12 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.authority_ends = certificate_expiry.authorities;
     }
   } catch (const Error& error) {
-    result.trouble = error.what();
+    detail::DiagnosisWriter::problem(result) = error.what();
   } catch (const detail::Failure& failure) {
-    result.trouble = fmt::format("{} is unavailable: {}", server.name(), failure.what());
+    detail::DiagnosisWriter::problem(result) =
+        fmt::format("{} is unavailable: {}", server.name(), failure.what());
   }
   return result;
-}
-
-bool detail::is_setting_on(const MemcachedClient& client, const ServerAddress& address,
-                           const char* name) {
-  Server& server = Cluster::of(client).server_at(address);
-  return text_stat(optional_statistics(server, "settings"), name) == "yes";
 }
 
 std::string detail::find_storage_problem(const MemcachedClient& client,
@@ -288,7 +294,7 @@ std::string detail::find_storage_problem(const MemcachedClient& client,
   Server& server = Cluster::of(client).server_at(address);
   const std::string& prefix = client.options().prefix;
   const Key key =
-      *Key::from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
+      *detail::key_from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
   for (const std::size_t size : test_value_sizes(server, key)) {
     const Connection::Write write{.key = key.item(),
                                   .command = Connection::Command::add,

@@ -42,8 +42,7 @@ int pop_last_number(std::string_view& text) {
 }
 
 Participant participant_of(const detail::Entry& entry) {
-  Participant result;
-  result.token = entry.acquisition_id;
+  Participant result{std::string(entry.acquisition_id)};
   std::string_view label = entry.label();
   result.thread = pop_last_number(label);
   result.pid = pop_last_number(label);
@@ -240,7 +239,7 @@ std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Ke
 std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   std::vector<Key> replicas{key};
   for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
-    replicas.push_back(key.copy(client.options().prefix, number));
+    replicas.push_back(detail::replica_key(key, client.options().prefix, number));
   }
   return replicas;
 }
@@ -256,7 +255,7 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
     try {
       if (predicate(replica)) return replica;
     } catch (const Unavailable&) {
-      if (replica.number() == 0) home_server_error = std::current_exception();
+      if (detail::replica_rank(replica) == 0) home_server_error = std::current_exception();
     }
   }
   if (home_server_error) std::rethrow_exception(home_server_error);
@@ -314,7 +313,7 @@ std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const 
 std::optional<Key> key_of_second_replica(const std::string& prefix, std::string_view item) {
   const std::string replica_prefix = prefix + "^1^";
   if (!item.starts_with(replica_prefix)) return std::nullopt;
-  return Key::from_item(prefix, prefix + std::string(item.substr(replica_prefix.size())));
+  return detail::key_from_item(prefix, prefix + std::string(item.substr(replica_prefix.size())));
 }
 
 /// Reads the keys' replicas of the given rank from `server`, and returns those that are held.
@@ -325,7 +324,7 @@ std::vector<LockStatus> read_locks(const detail::Cluster& cluster, detail::Serve
   std::vector<LockStatus> locks;
   detail::for_each_chunk(keys, detail::max_locks_per_request, [&](std::span<const Key> chunk) {
     std::vector<Key> replicas;
-    for (const Key& key : chunk) replicas.push_back(key.copy(prefix, rank));
+    for (const Key& key : chunk) replicas.push_back(detail::replica_key(key, prefix, rank));
     const auto snapshots = server.records().read_all(replicas, limit);
     for (std::size_t index = 0; index < chunk.size(); ++index) {
       auto status = status_of(server, chunk[index], prefix, snapshots[index]);
@@ -368,7 +367,7 @@ Labels labels_of_reservations(const MemcachedClient& client, const Key& key) {
 }
 
 Key key_of(const MemcachedClient& client, const LockStatus& status) {
-  auto key = Key::from_item(client.options().prefix, status.item);
+  auto key = detail::key_from_item(client.options().prefix, status.item);
   if (!key) {
     throw InvalidKey(
         fmt::format("\"{}\" is not one of this client's locks: it has a different prefix",
@@ -411,7 +410,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     // The address is a proxy's, which list_items() reports.
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
-    auto key = Key::from_item(prefix, item);
+    auto key = detail::key_from_item(prefix, item);
     // Skip keys that the agreed server list assigns to another server, because clients with a
     // different list left those records here. Without such a list, a proxy may have placed the keys
     // by its own hash.
@@ -419,7 +418,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
       keys.push_back(*std::move(key));
     // A quorum that lacks the first replica includes the second one.
     key = key_of_second_replica(prefix, item);
-    if (key && cluster.server_of(key->copy(prefix, 1)).address() == address)
+    if (key && cluster.server_of(detail::replica_key(*key, prefix, 1)).address() == address)
       majority_keys.push_back(*std::move(key));
   }
   erase_keys_held_at_first_server(cluster, majority_keys, limit);
@@ -469,7 +468,8 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   RemovedHolders holders;
   const auto broken_replica = find_replica(client, key, [&](const Key& replica) {
     holders = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
-      return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
+      return std::ranges::count(status.holders, entry.acquisition_id,
+                                &Participant::acquisition_id) > 0;
     });
     return !holders.removed.empty();
   });
@@ -485,13 +485,13 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   for (const Key& replica : replicas_of(client, key)) {
     detail::Server& server = cluster.server_of(replica);
     try {
-      if (replica.number() != broken_replica->number())
+      if (detail::replica_rank(replica) != detail::replica_rank(*broken_replica))
         (void)remove_holders(server, replica, is_same_holder);
       if (detail::Server* const destination = destination_server(cluster, server, replica)) {
         (void)remove_holders(*destination, replica, is_same_holder);
       }
     } catch (const Unavailable&) {
-      if (replica.number() == broken_replica->number()) throw;
+      if (detail::replica_rank(replica) == detail::replica_rank(*broken_replica)) throw;
     }
   }
   return Broken::freed;

@@ -152,9 +152,8 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
                                          {&membership_tracker.configured_list()});
   std::vector<ServerState> result;
   for (const detail::ServerView& view : cluster_view.server_views()) {
-    ServerState& state = result.emplace_back();
+    ServerState& state = result.emplace_back(view.error);
     state.server = view.server->name();
-    state.trouble = view.error;
     const detail::ServerMetadata* const metadata = view.metadata();
     if (metadata == nullptr) continue;
     state.list = metadata->list.text;

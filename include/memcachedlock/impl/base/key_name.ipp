@@ -67,13 +67,13 @@ std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
     add_candidate(parse_scoped_key(prefix, text));
     if (is_digest(text.substr(0, separator_position)) ||
         is_digest(text.substr(separator_position + 1))) {
-      add_candidate(Key::from_item(prefix, std::string(prefix).append(text)));
+      add_candidate(key_from_item(prefix, std::string(prefix).append(text)));
     }
   } else if (is_digest(text)) {
     // `text` may already be the SHA-256 digest of a key. Key's constructor has then hashed it a
     // second time, so also try the memcached key that has `text` in place of that second digest.
     const std::string& item = candidates.front().item();
-    add_candidate(Key::from_item(prefix, item.substr(0, item.size() - text.size()).append(text)));
+    add_candidate(key_from_item(prefix, item.substr(0, item.size() - text.size()).append(text)));
   }
   return candidates;
 }

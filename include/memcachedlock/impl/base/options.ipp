@@ -4,7 +4,6 @@
 
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "owner_and_note.hpp"
 
 namespace memcachedlock {
 
@@ -34,17 +33,17 @@ OwnerId OwnerId::named(std::string_view text) {
   return owner;
 }
 
-OwnerId OwnerId::resolved() const {
-  if (number_ != 0 || is_named()) return *this;
+std::uint64_t detail::owner_number(const OwnerId& owner) noexcept { return owner.number_; }
+
+OwnerId detail::resolve_owner(const OwnerId& owner) {
+  if (owner_number(owner) != 0 || owner.is_named()) return owner;
   // A thread id would not work here, because the system may reuse it for a later thread.
-  thread_local const OwnerId thread = unique();
+  thread_local const OwnerId thread = OwnerId::unique();
   return thread;
 }
 
 std::string_view to_string(Mode mode) noexcept {
   return mode == Mode::shared ? "shared" : "exclusive";
 }
-
-std::string OwnerId::word() const { return detail::encode_owner(name_); }
 
 }  // namespace memcachedlock

@@ -32,10 +32,10 @@ Routing::~Routing() { memcached_free(hash_ring_); }
 
 Server& Routing::server_of(const Key& key, std::size_t offset) const {
   if (servers_.size() == 1) return *servers_.front();
-  const std::string& item = key.placed_by();
+  const std::string& item = placement_item(key);
   const std::size_t hashed_index =
       memcached_generate_hash(hash_ring_, item.data(), item.size()) + offset;
-  return *servers_[(hashed_index + static_cast<std::size_t>(key.number())) % servers_.size()];
+  return *servers_[(hashed_index + static_cast<std::size_t>(replica_rank(key))) % servers_.size()];
 }
 
 namespace {

@@ -82,7 +82,7 @@ struct HeldEntry {
   /// in the background, see spec/renewal_policy.hpp) and that lease has expired. If so, a waiter
   /// may have removed our entry.
   [[nodiscard]] bool has_provisional_lease_expired() const {
-    return lock->first_lease.is_provisional && Clock::now() >= until.load();
+    return lock->has_provisional_lease() && Clock::now() >= until.load();
   }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);

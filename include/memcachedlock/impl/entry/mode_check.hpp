@@ -5,6 +5,7 @@
 
 #include <cassert>
 
+#include "../base/owner_and_note.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
@@ -15,7 +16,8 @@ namespace memcachedlock::detail {
 /// instead of exclusive), so that the request would wait for its own owner.
 inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_request) {
   return lock_request.owner.is_named() &&
-         record.is_held_in_other_mode(lock_request.owner.word(), lock_request.lock->capacity);
+         record.is_held_in_other_mode(encode_owner(lock_request.owner.name()),
+                                      lock_request.lock->capacity);
 }
 
 /// Whether an acquire may wait for the holders of a record. It may not if:
@@ -38,7 +40,7 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
 [[nodiscard]] inline bool can_join_holders(const Record& record, const LockRequest& lock_request) {
   const OwnerId& owner = lock_request.owner;
   const Capacity capacity = lock_request.lock->capacity;
-  if (owner.is_named() && record.is_held_by(owner.word(), capacity)) return true;
+  if (owner.is_named() && record.is_held_by(encode_owner(owner.name()), capacity)) return true;
   return record.entries.size() < max_record_entries && record.has_room_for(capacity);
 }
 

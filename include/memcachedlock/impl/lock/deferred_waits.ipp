@@ -128,7 +128,7 @@ std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
   for (const auto& [order_key, spec] : wait.keys) {
     // Release any key that is still reserved from an earlier attempt. Holding it while waiting for
     // a key that sorts before it would violate the lock order and could deadlock.
-    ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
+    ReentryTable::instance().drop_reservation(*spec, detail::resolve_owner(spec->options.owner));
     if (const auto key_max_wait = max_wait_of(*spec))
       wait_timeout = std::min(*key_max_wait, wait_timeout.value_or(*key_max_wait));
     reservation = std::min(reservation, spec->options.timeout);

@@ -197,7 +197,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   } else if (staged_hold->is_acquired_async && !spec.has_shared_owner()) {
     staged_hold->owner = state->async().owner;
   } else {
-    staged_hold->owner = spec.options.owner.resolved();
+    staged_hold->owner = resolve_owner(spec.options.owner);
   }
 
   staged_hold_.splice(staged_hold_.begin(), state->reusable_holds, staged_hold);

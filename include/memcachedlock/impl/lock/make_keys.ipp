@@ -66,7 +66,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   // one is acquired.
   const auto acquire_request_count =
       static_cast<int>((keys.size() - 1) / max_locks_per_request + 1);
-  if (first_lease.is_provisional) first_lease.length *= acquire_request_count;
+  if (first_lease.is_unexposed) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(keys_by_item_name.size()), true, std::move(keys)};

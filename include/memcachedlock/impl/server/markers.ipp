@@ -71,7 +71,7 @@ bool marker_shows_grant(const Snapshot& marker) {
 }
 
 Key granted_marker_key(const std::string& prefix) {
-  return Key::from_item(prefix, prefix + std::string(granted_marker_name)).value();
+  return key_from_item(prefix, prefix + std::string(granted_marker_name)).value();
 }
 
 void write_earlier_lease_marker(Server& server, std::string_view key, std::uint64_t metadata_id,

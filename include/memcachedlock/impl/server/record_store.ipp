@@ -49,7 +49,7 @@ RecordStore::RecordStore(const std::string& name, const ClientOptions& options, 
       history_(history),
       clock_reader_(clock_reader),
       process_wide_state_(process_wide_state),
-      metadata_key_(options.best_effort ? std::string() : Key::server_item(options.prefix)) {}
+      metadata_key_(options.best_effort ? std::string() : metadata_item(options.prefix)) {}
 
 /// The `gets` command with all keys of a request must fit into a 16 KB TLS record, which is also
 /// the request size limit of some managed services.

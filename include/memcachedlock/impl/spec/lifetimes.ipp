@@ -7,7 +7,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 milliseconds min_item_ttl(const LockSpec& spec, milliseconds lease) {
-  return spec.first_lease.is_provisional ? std::max(lease, spec.options.timeout) : lease;
+  return spec.has_provisional_lease() ? std::max(lease, spec.options.timeout) : lease;
 }
 
 milliseconds item_ttl_with_margin(milliseconds lease) {

@@ -51,10 +51,9 @@ struct LockSpec {
         key(std::move(the_key)),
         options(effective_options(the_options, the_type, *cluster)),
         type(the_type),
-        first_lease{
-            std::min(requested_first_lease.length, options.timeout),
-            requested_first_lease.is_provisional && requested_first_lease.length < options.timeout},
-        exposes_lease(!requested_first_lease.is_provisional),
+        first_lease{std::min(requested_first_lease.length, options.timeout),
+                    requested_first_lease.is_unexposed},
+        exposes_lease(!requested_first_lease.is_unexposed),
         is_replica(role == Role::replica),
         server_list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
@@ -85,8 +84,8 @@ struct LockSpec {
     replica_options.on_unavailable = OnUnavailable::fail;
     replica_options.restart_guard = guard;
     return std::make_shared<const LockSpec>(
-        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), replica_options,
-        LockType::lock, FirstLease{}, Role::replica);
+        cluster, replica_key(key, cluster->options().prefix, static_cast<int>(rank)),
+        replica_options, LockType::lock, FirstLease{}, Role::replica);
   }
 
   /// Returns whether both specs have the same memcached key and server list, so that this process
@@ -101,6 +100,10 @@ struct LockSpec {
   /// renewals.
   [[nodiscard]] bool has_growing_lease() const noexcept {
     return first_lease.length < options.timeout;
+  }
+  /// Returns whether the library has started the lease short without the application's knowledge.
+  [[nodiscard]] bool has_provisional_lease() const noexcept {
+    return !exposes_lease && has_growing_lease();
   }
   /// Returns whether the application's function may run without the lock during an outage, because
   /// its database detects conflicting writes anyway.

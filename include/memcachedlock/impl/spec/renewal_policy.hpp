@@ -13,10 +13,6 @@
 //   the lease of an enclosing call that does not.
 // - RenewalPolicy::is_provisional(): is the lease unexposed, and did it also start shorter than its
 //   `timeout`? It may then expire without being lost, and must be extended before it is exposed.
-//
-// The public headers keep two other names, because they are part of the ABI. They pass `LeaseIs`
-// to first_lease_of(), which requests an unexposed lease by setting FirstLease::is_provisional.
-// LockSpec::first_lease keeps that flag only if the lease also starts short.
 #pragma once
 
 #include <atomic>
@@ -70,8 +66,9 @@ class RenewalPolicy {
   /// code relies on a provisional lease, and finding the entry still in memcached proves that no
   /// other client has held the key.
   [[nodiscard]] Clock::time_point late_renewal_deadline() const noexcept {
-    // Read the limit before the flag. Otherwise another thread could call expose() and add a request
-    // in between, and the new limit would be applied to a lease that is no longer provisional.
+    // Read the limit before the flag. Otherwise another thread could call expose() and add a
+    // request in between, and the new limit would be applied to a lease that is no longer
+    // provisional.
     const Clock::time_point end = limit();
     return is_provisional() ? end : Clock::time_point{};
   }

@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexcept {
+FirstLease first_lease_of(const ZLockOptions& options, Exposure exposure) noexcept {
   if (options.first_lease.count() > 0) return {options.first_lease};
 
   // A short lease can expire while the process is stalled. Use one by default only if the options
@@ -26,14 +26,14 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs visibility) noexc
   const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
                                 options.restart_guard == RestartGuard::off;
   const bool exposes_lease =
-      visibility == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
+      exposure == Exposure::exposed || options.renew || options.until_transaction_ends != nullptr;
   if (!may_run_unlocked || exposes_lease) return {};
 
   // The first renewal is due after a third of this time, so a typical write finishes without one.
   constexpr milliseconds default_first_lease{400};
   const bool is_timeout_already_short = options.timeout <= std::chrono::seconds(1);
   return {.length = is_timeout_already_short ? options.timeout : default_first_lease,
-          .is_provisional = true};
+          .is_unexposed = true};
 }
 
 RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
@@ -52,7 +52,7 @@ RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
 
 unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   if (!spec.has_growing_lease()) return spec.exposes_lease ? 0 : unexposed;
-  return spec.first_lease.is_provisional ? all_flags : growing;
+  return spec.has_provisional_lease() ? all_flags : growing;
 }
 
 /// In a handoff, the next thread may reuse this lease's entry and its fencing token only if no

@@ -159,9 +159,9 @@ bool Server::take_away(std::string_view key, std::string_view scope, std::string
   const bool was_paused = server.is_paused();
   server.pause();
   bool was_held = remove_all_holders(server.store(), lock_key);
-  for (int replica_rank = 1; replica_rank < static_cast<int>(detail::max_replicas);
-       ++replica_rank) {
-    was_held = remove_all_holders(server.store(), lock_key.copy(prefix, replica_rank)) || was_held;
+  for (int rank = 1; rank < static_cast<int>(detail::max_replicas); ++rank) {
+    was_held =
+        remove_all_holders(server.store(), detail::replica_key(lock_key, prefix, rank)) || was_held;
   }
   if (!was_paused) server.resume();
   return was_held;

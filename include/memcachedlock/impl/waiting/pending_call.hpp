@@ -69,7 +69,7 @@ class PendingCall {
     unsigned call_count = 0;
     std::atomic<bool> allows_reentry{false};
   };
-  // The pending calls of one key, indexed by their owner's OwnerId::number().
+  // The pending calls of one key, indexed by their owner's owner_number().
   using Places = std::multimap<std::uint64_t, Place>;
   // The wake callbacks of the calls that are waiting for their turn to run, indexed by order of
   // arrival.

@@ -67,7 +67,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     registration.arrived_while_others_took_turns =
         queue.turn_holder != nullptr || !queue.turn_requests.empty();
 
-    const auto [first, last] = queue.places.equal_range(owner.number());
+    const auto [first, last] = queue.places.equal_range(owner_number(owner));
     registration.place = std::find_if(first, last, [&](const auto& candidate) {
       return candidate.second.allows_reentry.load() && candidate.second.owner == owner;
     });
@@ -79,7 +79,8 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
 
       // Copy the owner first, because nothing may throw once the place has been inserted.
       OwnerId owner_copy = owner;
-      registration.place = insert_reusing_node(shard.spare_place, queue.places, owner.number());
+      registration.place =
+          insert_reusing_node(shard.spare_place, queue.places, owner_number(owner));
       registration.place->second.owner = std::move(owner_copy);
       registration.place->second.deadline = deadline;
       registration.place->second.arrival_number = ++queue.last_arrival_number;

@@ -1,5 +1,4 @@
-// Finds the facts about a server that `doctor` needs and that Diagnosis, whose layout is fixed,
-// lacks.
+// The test of `doctor` that writes to a server, which diagnose() must not do in the default mode.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -12,11 +11,6 @@ struct ServerAddress;
 }  // namespace memcachedlock
 
 namespace memcachedlock::detail {
-
-/// Returns whether `stats settings` reports "yes" for `name`, or false if the command fails.
-[[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_setting_on(const MemcachedClient& client,
-                                                      const ServerAddress& address,
-                                                      const char* name);
 
 /// Stores and deletes temporary items of the sizes that locks need. Returns an error message if
 /// that fails, and otherwise an empty string.
