@@ -10,8 +10,6 @@ trap 'rm -rf "$work"' EXIT
 mkdir "$work/before"
 git archive "$commit" | tar -x -C "$work/before"
 cp -r tests/benchmarks "$work/before/tests"
-# Releases before 1.13.0 have only pkg-config's target for libmemcached.
-sed -i s/memcachedlock::libmemcached/PkgConfig::LIBMEMCACHED/ "$work/before/tests/benchmarks/CMakeLists.txt"
 build() {
   cmake -S "$1" -B "$2" -G Ninja -DCMAKE_BUILD_TYPE=Release -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON \
     -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF -DMEMCACHEDLOCK_BUILD_CLI=OFF >/dev/null

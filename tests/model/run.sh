@@ -129,7 +129,6 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
 
 model=watch.pml
 expect right "watch: 3 writes, 1 unanswered, a flush"
-expect right "watch: a holder of an earlier version" -DEARLIER
 expect_long right "watch: 3 writes, 2 unanswered, a flush" -DLATE=2
 for variant in ANY_ENTRY LAST_WORD NO_READ_BACK TRUST_ZERO WRITE_ONCE NO_FIRST_READ READ_ONCE; do
   expect wrong "watch: $variant" -D$variant -DFLUSHES=0

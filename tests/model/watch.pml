@@ -1,9 +1,8 @@
 /* The rules of watched leases (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
  *
  * A holder renews, lengthens and reserves its entry, by words and by rewrites. A write may be
- * refused, or stay unanswered and arrive at any later time. Clients of both versions rewrite the
- * record. The server may be flushed once, and the holder then returns. With EARLIER, the holder is
- * of a version before 1.2. Time passes in ticks between any two steps.
+ * refused, or stay unanswered and arrive at any later time. Other clients rewrite the record.
+ * The server may be flushed once, and the holder then returns. Time passes in ticks between any two steps.
  *
  * A waiter watches the entry, and removes it by a `!` that may be late. An assertion checks that the
  * holder does not count on a lease or a reservation from then on. END is as coarse as it can be: all
@@ -38,12 +37,6 @@
 #define COUNT_DOWN(time) time = MAX(time, 1) - 1
 #define SENT writes[unanswered]
 
-#ifdef EARLIER
-#define WRITES_ZERO false
-#else
-#define WRITES_ZERO true
-#endif
-
 #ifdef ANY_ENTRY
 #define IS_WATCHED true
 #else
@@ -56,14 +49,14 @@
 #define STAYS_BOUNDED entry.bounded
 #endif
 
-/* An earlier version may have dropped the zero of a late write, after the waiter has sent its `!`. */
+/* A late write may have lost its zero after the waiter has sent its `!`. */
 #ifdef WRITE_ONCE
 #define IS_UNWATCHED (!entry.bounded)
 #else
 #define IS_UNWATCHED (!entry.bounded && (unanswered == 0 || was_unbounded))
 #endif
 
-#if defined(NO_READ_BACK) || defined(EARLIER)
+#if defined(NO_READ_BACK)
 #define SHOWS_LENGTH true
 #elif defined(TRUST_ZERO)
 #define SHOWS_LENGTH (SENT.wanted.bounded || IS_UNWATCHED)
@@ -71,7 +64,7 @@
 #define SHOWS_LENGTH (entry.lease >= length || IS_UNWATCHED)
 #endif
 
-#if defined(NO_FIRST_READ) || defined(EARLIER)
+#if defined(NO_FIRST_READ)
 #define READS_FIRST false
 #elif defined(READ_ONCE)
 #define READS_FIRST has_timed_out
@@ -79,7 +72,7 @@
 #define READS_FIRST (unanswered > 0)
 #endif
 
-#if defined(SAME_COUNT) || defined(EARLIER)
+#if defined(SAME_COUNT)
 #define SKIPPED 0
 #else
 #define SKIPPED unanswered
@@ -178,7 +171,7 @@ inline send() {
   :: SENT.kind = (has_cas_id -> rewrite : 0);
      SENT.wanted.lease = (SENT.wanted.reserved -> known.lease : MAX(known.lease, length))
   fi;
-  SENT.wanted.bounded = WRITES_ZERO && length <= SENT.wanted.lease
+  SENT.wanted.bounded = length <= SENT.wanted.lease
 }
 
 /* A write that was not carried out by now has been refused. */
@@ -226,7 +219,7 @@ end:
        is_there = true;
        was_unbounded = false;
        assign(entry, known.count + 1 + SKIPPED, known.lease,
-              WRITES_ZERO && known.bounded, known.reserved);
+              known.bounded, known.reserved);
        read()
      }
   od
@@ -261,7 +254,7 @@ active proctype world() provided (known.lease > 0) {
        watched = (seen != NO_COUNT && watched < LONG -> watched + 1 : watched)
      }
   :: d_step { change_cas_id(); skip } /* another client appends or rewrites */
-  :: d_step { entry.count > 0 -> change_cas_id(); entry.bounded = false } /* an earlier version rewrites */
+  :: d_step { entry.count > 0 -> change_cas_id(); entry.bounded = false } /* stands for the writes of an acquire */
   :: d_step { flushes < FLUSHES -> flushes++; erase() }
   od
 }

@@ -12,8 +12,8 @@ namespace memcachedlock::detail {
 /// has a deleted overload for this type, so such a call is ambiguous. Pointer pairs such as
 /// `{first, last}` and `{data, size}` do not convert to this type and still work.
 ///
-/// Add the deleted overload to a function only if it already has overloads. Otherwise, applications
-/// that pass the function by name as a callable would stop compiling.
+/// Add the deleted overload to a function only if it already has overloads. Otherwise, the function
+/// could not be passed by name as a callable.
 struct TwoLiterals {
   template <std::size_t size1, std::size_t size2>
   TwoLiterals(const char (&)[size1], const char (&)[size2]);  // NOLINT: implicit, from arrays

@@ -12,7 +12,7 @@ namespace memcachedlock::detail {
 /// Returns the suffix that stores a lock's readable name in the HOST:PID:THREAD label of a holder
 /// or waiter. It is `/key` or `/scope^key`, with both parts percent-encoded. Returns "" if the
 /// memcached key already shows the name, or if the suffix would exceed 400 bytes and bloat the
-/// record. Older clients ignore the suffix, because they parse only the digits of THREAD.
+/// record.
 [[nodiscard]] std::string lock_name_suffix(std::string_view scope, const Key& key);
 
 /// Returns the lock name that lock_name_suffix() stored in the label of a holder or waiter. Returns

@@ -1,7 +1,7 @@
 // Encodes and decodes the label of a holder or waiter in memcached (Entry::who), whose format is
 // `OWNER@HOST:PID:THREAD[!]/[NAME];NOTE`. NAME is the lock's readable name, and NOTE is
 // LockOptions::note. For example, `-@web1:42:43/;backup` has an unnamed owner and the note
-// "backup". The note follows the slash because older clients stop parsing there.
+// "backup".
 #pragma once
 
 #include <algorithm>

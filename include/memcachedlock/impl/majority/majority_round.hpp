@@ -24,6 +24,11 @@ using Ranks = std::bitset<max_replicas>;
 /// A server that fails, for example by hanging until the network timeout, is skipped, because the
 /// other two can still form a quorum. A replica that another client holds is waited for instead.
 /// An attempt waits only while the round holds no later replica, so clients cannot deadlock.
+///
+/// A blocked request never reaches on_wait(), so the 500 ms of Wait::overdue do not limit a hung
+/// server. If the second server hangs, the round keeps rank 0 for a whole network timeout. The
+/// acquire then reads the other servers' metadata and extends both replicas, and later calls skip
+/// the hung server.
 class MajorityRound {
  public:
   // The two ways to avoid a server differ on purpose. A batch skips a server whose restart guard is

@@ -146,8 +146,8 @@ std::uint64_t random_bits() {
 int current_thread_id() noexcept { return gettid(); }
 
 std::string thread_label() {
-  // Label is trivially destructible because destructors of static objects may still use locks after
-  // the thread's thread_local objects have been destroyed.
+  // CachedLabel is trivially destructible because destructors of static objects may still use locks
+  // after the thread's thread_local objects have been destroyed.
   struct CachedLabel {
     unsigned generation;
     std::size_t size;

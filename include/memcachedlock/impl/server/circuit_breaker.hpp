@@ -4,8 +4,8 @@
 // needs only a majority of the servers. A probe is a background request that tests whether the
 // server has recovered.
 //
-// Server consults the breaker before each request, and reports most failures through
-// RequestSender::open_breaker(), which ignores those of fail-closed callers. Only
+// RequestSender consults the breaker before each request, and reports most failures through
+// its open_breaker(), which ignores those of fail-closed callers. Only
 // read_peer_metadata() in cluster/other_servers.ipp opens the breaker directly, for any caller.
 // Fail-open and quorum callers start a background task that sends the probes
 // (cluster/server_poller.ipp).

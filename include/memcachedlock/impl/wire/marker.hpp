@@ -22,8 +22,8 @@ constexpr std::string_view unconfirmed_marker_name = "^doubt";
 [[nodiscard]] std::string granted_marker_text(std::uint64_t metadata_id);
 /// Returns whether `value`, the content of the `^granted` item, shows that a lock was granted while
 /// the server's metadata had this `metadata_id`. The item's existence alone does not prove that,
-/// because a write from before a flush may have arrived after it. Earlier library versions store
-/// `1` instead of an id, which matches any id.
+/// because a write from before a flush may have arrived after it. A stored item can also have
+/// the value `1`, which matches any id.
 [[nodiscard]] bool granted_marker_matches(std::string_view value, std::uint64_t metadata_id);
 
 /// The value of the marker items `^earlier` and `^doubt`, stored as `mcl-note1 SUBJECT NUMBER`. In
