@@ -82,6 +82,19 @@ TEST_F(EvictingServer, IsRefusedDuringTheRestartGuard) {
   EXPECT_NO_THROW(lock.lock());
 }
 
+TEST_F(EvictingServer, IsRefusedOnEitherSideOfAServerListChange) {
+  for (const bool is_next_evicting : {false, true}) {
+    sim::Server current;
+    sim::Server next;
+    const mcl::MemcachedClient own(current.address());
+    const auto call = mcl::with_lock(own, "key", do_nothing);
+    call();
+    (void)mcl::move_servers(own, next.address(), {.part = mcl::MoveOptions::Part::begin});
+    evict(is_next_evicting ? next : current);
+    EXPECT_TRUE(contains(message_of<mcl::ServerError>(call), "has evicted items"));
+  }
+}
+
 TEST_F(EvictingServer, DegradesTheQuorumWithAWarning) {
   mcl::MajorityLock lock(new_client(), key);
   const std::lock_guard held(lock);

@@ -87,6 +87,29 @@ TEST_F(NewClient, SitsOutAWindowThatIsNoLongerThanThePause) {
   EXPECT_TRUE(mcl::Lock(client, "key").try_lock());
 }
 
+TEST_F(NewClient, SitsOutAPauseThatOutlastsTheWindow) {
+  server.restart();
+  sim::sleep(30'500ms);
+  EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(server.address()), "key").try_lock());
+}
+
+TEST_F(NewClient, SendsNoFurtherCommandOnceTheMetadataIsOlderThanTheWindow) {
+  const auto commands_of_first_lock = [](sim::Server& used) {
+    (void)time_of_first_lock(used);
+    sim::sleep(1min);
+    int commands = 0;
+    used.after_command = [&](std::string_view /*command*/, std::string_view /*key*/) {
+      ++commands;
+    };
+    (void)time_of_first_lock(used);
+    sim::sleep(100ms);
+    used.after_command = nullptr;
+    return commands;
+  };
+  sim::Server local;
+  EXPECT_EQ(commands_of_first_lock(server), commands_of_first_lock(local));
+}
+
 TEST_F(NewClient, WaitsOnlyForThePauseAtALoopbackAddress) {
   const sim::Server local({.ip = "127.0.0.2", .is_new = true});
   EXPECT_TRUE(sim::is_within(time_of_first_lock(local), 1'500ms, 1'600ms));

@@ -66,6 +66,48 @@ TEST_F(Renewal, DoesNotOutliveAReservation) {
   EXPECT_FALSE(fixed.owns_lock());
 }
 
+TEST_F(Renewal, GrowsTheLeasesOfASetFromTheEndOfItsWait) {
+  const auto both_keys = [] { return std::vector<std::string>{"a", "b"}; };
+  const auto work = [](const mcl::Lease& lease) {
+    sim::sleep(9s);
+    EXPECT_TRUE(lease.owns_lock());
+  };
+  for (const std::string& contended_key : both_keys()) {
+    const auto holder = hold_elsewhere(contended_key, 3s);
+    mcl::with_zlock<Conflict>(client, both_keys, work, {.timeout = 10s, .first_lease = 1s})();
+  }
+}
+
+TEST_F(Renewal, OfAGrowingLeaseStopsForAnExitHandlerThatWaits) {
+  sim::Time waited = sim::never;
+  sim::Process([&] {
+    const auto own = new_client();
+    sim::this_process::at_exit(
+        [&] { waited = sim::time_of(mcl::with_lock(own, "key", do_nothing)); });
+    mcl::ZLock<Conflict> lock(own, "key", {.timeout = 2min, .first_lease = 1s});
+    lock.lock();
+    sim::this_process::exit();
+  }).join();
+  EXPECT_TRUE(sim::is_within(waited, 1s, 10s));
+}
+
+TEST_F(Renewal, ThatAnExitHasStoppedResumesAfterExtend) {
+  bool is_held = false;
+  sim::Process([&] {
+    const auto own = new_client();
+    mcl::Lock lock(own, "key");
+    sim::this_process::at_exit([&] {
+      EXPECT_FALSE(mcl::Lock(own, "key").try_lock_for(3s));
+      EXPECT_TRUE(lock.extend());
+      work_for_two_minutes();
+      is_held = lock.owns_lock();
+    });
+    lock.lock();
+    sim::this_process::exit();
+  }).join();
+  EXPECT_TRUE(is_held);
+}
+
 TEST_F(Renewal, TakesAFirstLockNoFurtherRoundTrip) {
   const auto round_trips_of_first_lock = [&](const mcl::LockOptions& options) {
     const auto counter = std::make_shared<Recorder>();
@@ -83,6 +125,29 @@ TEST_F(Renewal, ConnectsEarlyToADistantServer) {
     const mcl::MemcachedClient distant(list, {.connect_timeout = 3s, .operation_timeout = 3s});
     EXPECT_NO_THROW(mcl::with_lock(distant, "key", [] { sim::sleep(10s); }, {.timeout = 3s})());
   }).join();
+}
+
+TEST_F(Renewal, CostsAFixedLeaseNoConnectionToADistantServer) {
+  sim::Process([&] {
+    sim::this_host().lag = 550ms;
+    const mcl::MemcachedClient distant(list, {.connect_timeout = 3s, .operation_timeout = 3s});
+    mcl::Lock lock(distant, "key", {.timeout = 3s, .renew = false});
+    const std::lock_guard held(lock);
+    EXPECT_EQ(sim::this_host().most_connections, 1);
+  }).join();
+}
+
+TEST_F(Renewal, AddsManyLocksToANewServerConcurrently) {
+  const sim::Server current;
+  const sim::Server next;
+  const mcl::MemcachedClient own(current.address());
+  std::deque<mcl::Lock> locks;
+  for (int number = 0; number < 200; ++number)
+    locks.emplace_back(own, std::to_string(number), mcl::LockOptions{.timeout = 3s}).lock();
+  next.host().lag = 20ms;
+  (void)mcl::move_servers(own, next.address());
+  sim::sleep(10s);
+  EXPECT_TRUE(std::ranges::all_of(locks, &mcl::Lock::owns_lock));
 }
 
 TEST_F(Renewal, OfManyLocksStartsFewThreadsAfterARestart) {

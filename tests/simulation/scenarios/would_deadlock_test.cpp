@@ -104,6 +104,32 @@ TEST_F(WaitCycle, IsFoundThroughASemaphoreOnlyForAWaiterThatNeedsAllSlots) {
   EXPECT_THROW(mcl::with_lock(plain, "key", do_nothing)(), mcl::WouldDeadlock);
 }
 
+TEST_F(WaitCycle, IsNotAssumedIfTheHolderWaitsForASlotThatWillBeFreed) {
+  const mcl::LockOptions two_slots{.slots = 2};
+  const std::jthread other(mcl::with_lock(
+      plain, "pool", [] { sim::sleep(2min); }, two_slots));
+  mcl::Lock own_slot(plain, "pool", two_slots);
+  const std::lock_guard held(own_slot);
+  sim::sleep(1s);
+  const std::jthread holder(
+      mcl::with_lock(plain, "key", mcl::with_lock(plain, "pool", do_nothing, two_slots)));
+  sim::sleep(1s);
+  EXPECT_NO_THROW(mcl::with_lock(plain, "key", do_nothing)());
+}
+
+TEST_F(WaitCycle, IsNotAssumedForALockThatItsThreadHeldAtExit) {
+  bool has_handler_locked = false;
+  sim::Process([&] {
+    const auto own = new_client();
+    sim::this_process::at_exit([&] {
+      EXPECT_NO_THROW(
+          mcl::with_lock(own, "key", [&] { has_handler_locked = true; }, {.timeout = 5s})());
+    });
+    mcl::with_lock(own, "key", [] { sim::this_process::exit(); })();
+  }).join();
+  EXPECT_TRUE(has_handler_locked);
+}
+
 TEST_F(WaitCycle, IsNotAssumedForALockThatWasMovedToItsReleasingThread) {
   mcl::Lock first(plain, "key");
   first.lock();
@@ -134,6 +160,7 @@ TEST_F(WaitCycle, OfMajorityLocksLogsAWarningAndPublishesNoWaitEdge) {
     inner.lock(stop);
   });
   EXPECT_TRUE(contains(log, "already holds \"key\""));
+  EXPECT_FALSE(contains(log, "a call has waited")) << "one warning explains the wait";
   EXPECT_EQ(wait_edge_commands, 0);
   for (sim::Server& server : servers) server.after_command = nullptr;
 }

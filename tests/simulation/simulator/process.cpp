@@ -1,6 +1,7 @@
 #include "simulator/process.hpp"
 
 #include <cstdlib>
+#include <memory>
 
 #include "simulator/scheduler.hpp"
 
@@ -43,6 +44,14 @@ void this_process::exit() {
   running->at_exit.run();
   running->process.at_exit.run();
   kill();
+}
+
+void this_process::at_exit(std::function<void()> handler) {
+  using Handler = std::function<void()>;
+  const auto run = [](void* stored) {
+    (*std::unique_ptr<Handler>(static_cast<Handler*>(stored)))();
+  };
+  running->process.at_exit.add(run, new Handler(std::move(handler)));
 }
 
 void this_process::pause(Time length) { sim::pause(running->process, length); }

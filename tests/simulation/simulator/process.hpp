@@ -56,6 +56,8 @@ class Process {
 namespace this_process {
 [[noreturn]] void kill();
 [[noreturn]] void exit();  ///< Runs the library's exit handlers, but unwinds no stack.
+/// Runs `handler` among the library's exit handlers, as if a static object were constructed now.
+void at_exit(std::function<void()> handler);
 void pause(Time length);
 }  // namespace this_process
 
