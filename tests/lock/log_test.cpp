@@ -94,7 +94,7 @@ TEST_F(Log, AnItemThatCannotGrowIsLeft) {
   EXPECT_EQ(holder.release(), mcl::Release::released);
   const auto status = mcl::inspect(client, "key");
   ASSERT_TRUE(status);
-  EXPECT_TRUE(status->holders.at(0).token.starts_with("w1."));
+  EXPECT_TRUE(status->holders.at(0).acquisition_id().starts_with("w1."));
 }
 
 TEST_F(Log, ARecordOfAnotherVersionIsAnError) {

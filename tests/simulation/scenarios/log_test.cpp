@@ -16,7 +16,7 @@ class Log : public HandWritten<sim::Server> {
  protected:
   [[nodiscard]] std::string token_of(const mcl::Lock& lock) const {
     EXPECT_TRUE(lock.owns_lock());
-    return mcl::inspect(client, "key")->holders.at(0).token;
+    return mcl::inspect(client, "key")->holders.at(0).acquisition_id();
   }
   const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
   const mcl::MemcachedClient client{server.address(), {.observer = recorder}};
@@ -85,7 +85,7 @@ TEST_F(Log, AWaiterIsNotTakenForDead) {
   sim::await([&] { return sim::waiters(server) == 1; });
   std::jthread behind([&] { lock_once(stranger(other)); });
   sim::await([&] { return sim::waiters(server) == 2; });
-  const auto first_waiter = [&] { return mcl::inspect(client, "key")->waiters.at(0).token; };
+  const auto first_waiter = [&] { return mcl::inspect(client, "key")->waiters.at(0).acquisition_id(); };
   const std::string token = first_waiter();
   sim::sleep(70s);  // more than two leases
   EXPECT_EQ(first_waiter(), token);
@@ -154,7 +154,7 @@ TEST_F(Log, DeadWaitersCostOneGraceTogether) {
   EXPECT_EQ(sim::waiters(server), waiters + 1);
   sim::sleep(2'600ms);
   EXPECT_EQ(record().find("dead"), std::string::npos) << record();
-  EXPECT_EQ(mcl::inspect(client, "key")->holders.at(0).token, "alive.1");
+  EXPECT_EQ(mcl::inspect(client, "key")->holders.at(0).acquisition_id(), "alive.1");
   alive = {};
   append(" -alive.1");
 }
@@ -166,7 +166,7 @@ TEST_F(Log, ADeadWaiterIsRemovedOnceItHasExpired) {
   holder.lock();
   append(" ?" + entry("dead.1", time_in(10)) + " ?" + entry("alive.1", time_in(3'600)));
   const std::jthread waiter([&] { lock_once(stranger(client)); });
-  const auto first_waiter = [&] { return mcl::inspect(client, "key")->waiters.at(0).token; };
+  const auto first_waiter = [&] { return mcl::inspect(client, "key")->waiters.at(0).acquisition_id(); };
   sim::sleep(9s);
   EXPECT_EQ(first_waiter(), "dead.1");
   sim::sleep(3s);
@@ -268,7 +268,7 @@ TEST_F(Log, ANamedOwnersEntryIsNotHandedOver) {
   std::jthread next([&] { lock_once(mcl::Lock(client, "key")); });
   sim::await([&] { return recorder->count(mcl::EventKind::contended) == 1; });
   EXPECT_EQ(holder.release(), mcl::Release::released);
-  EXPECT_EQ(mcl::inspect(client, "key")->holders.at(0).token, "other.1");
+  EXPECT_EQ(mcl::inspect(client, "key")->holders.at(0).acquisition_id(), "other.1");
   append(" -other.1");
 }
 
@@ -312,7 +312,7 @@ TEST_F(Log, ARemovedAcquisitionIdIsNotReused) {
   });
   lock.lock();
   EXPECT_TRUE(has_struck);
-  EXPECT_NE(mcl::inspect(behind, "key")->holders.at(0).token, taken_out);
+  EXPECT_NE(mcl::inspect(behind, "key")->holders.at(0).acquisition_id(), taken_out);
 }
 
 // Fault: many waiters have died. Promise: a single try_lock() removes all whose entries have

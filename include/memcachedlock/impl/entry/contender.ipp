@@ -143,7 +143,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     }
     entry_.note_admitted(admission.cache_generation);
     // A new client knows the server's latency only from here on.
-    if (spec().options.renew) connect_early_if_distant(routed_lock());
+    if (spec().options.renew) connect_early_if_slow(routed_lock());
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.
