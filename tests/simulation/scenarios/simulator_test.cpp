@@ -38,10 +38,12 @@ TEST(Simulator, GivesEachProcessItsOwnStaticVariables) {
 }
 
 TEST(Simulator, GivesEachThreadItsOwnThreadLocalVariables) {
-  const auto owner = [] { return mcl::detail::resolve_owner(mcl::OwnerId::this_thread()); };
-  const mcl::OwnerId own = owner();
-  std::jthread([&] { EXPECT_NE(owner(), own); }).join();
-  EXPECT_EQ(owner(), own);
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  mcl::RLock outer(client, "key");  // Its owner is a thread-local variable of the library.
+  const std::lock_guard held(outer);
+  std::jthread([&] { EXPECT_FALSE(mcl::RLock(client, "key").try_lock()); }).join();
+  EXPECT_TRUE(mcl::RLock(client, "key").try_lock());
 }
 
 TEST(Simulator, StopsAllThreadsOfAPausedProcess) {

@@ -2,7 +2,6 @@
 
 #include <span>
 
-#include "memcachedlock/impl/base/owner_and_note.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 #include "wire/record.hpp"
@@ -14,6 +13,13 @@ using memcachedlock::RestartGuard;
 using sim::in_seconds, sim::now, sim::Time;
 
 namespace {
+
+/// Returns the OWNER field of this owner's entries, provided that its name is short and printable.
+std::string owner_field(const memcachedlock::OwnerId& owner) {
+  std::string name = owner.name();
+  std::ranges::replace(name, '@', '^');
+  return owner.is_named() ? "n:" + name : "-";
+}
 
 std::string holder_id(std::string_view item, std::string_view host, std::string_view owner) {
   return fmt::format("{} {} {}", item, host, owner);
@@ -122,9 +128,8 @@ bool LeaseChecker::has_reentered_lease_of(const Attempt& other, const Attempt& h
   const bool is_lease_known = hold.entered < hold.asked;
   if (!was_in_flight || is_lease_known) return false;
 
-  const auto held =
-      last_held_.find(holder_id("memcachedlock:" + key_name(key), hold.host->name,
-                                memcachedlock::detail::encode_owner(hold.options.owner.name())));
+  const auto held = last_held_.find(holder_id("memcachedlock:" + key_name(key), hold.host->name,
+                                              owner_field(hold.options.owner)));
   return held != last_held_.end() && held->second >= other.asked && held->second < hold.asked;
 }
 
