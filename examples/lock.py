@@ -68,6 +68,8 @@ def lock(key, *options):
     """Holds the lock on key, and yields its fencing token. The options are those of `run`.
 
     A loss does not interrupt the block, so check token.lost() before each step of a long task.
+    It relies on the tool, so it is late after a suspension, and misses a loss with --on-lost=ignore
+    or if the helper process of --no-fork is killed.
 
     Raises RuntimeError if the lock is not acquired or is lost, or if the thread would wait for
     itself without a limit. Pass --wait if pool threads acquire locks on behalf of others, as with

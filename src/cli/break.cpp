@@ -19,15 +19,17 @@ namespace memcachedlock::cli {
 
 namespace {
 
+constexpr const char* kill_advice =
+    "Kill the holder first, and the command of a run --no-fork, because they would keep working.\n";
+constexpr const char* reservation_advice = "Breaking a reservation lets its job run again.\n";
+
 /// Shows `subject`, and asks the user to confirm.
 bool ask_to_confirm_break(const std::string& subject, const std::string& question) {
   if (isatty(STDIN_FILENO) == 0) {
     throw UsageError(
         "break requires confirmation, but standard input is not a terminal; use --yes");
   }
-  prompt(fmt::format(
-      "{}Kill the holder first, because it would keep working until its next renewal.\n{} [y/N] ",
-      subject, question));
+  prompt(fmt::format("{}{} [y/N] ", subject, question));
   return read_confirmation();
 }
 
@@ -99,7 +101,8 @@ bool is_one_process(const Holder& holder, const std::vector<LockStatus>& locks) 
   }
   warn(fmt::format(
       "{} processes have the name {}, as after the restart of a container, so no lock was changed; "
-      "use break KEY for each lock of the process that has crashed",
+      "use break KEY for each lock that only the crashed process holds, and let its shared locks "
+      "and slots expire, because break KEY removes every holder",
       processes.size(), printable(holder.to_string())));
   return false;
 }
@@ -110,7 +113,7 @@ bool confirm_break_of(const Holder& holder, const std::vector<LockStatus>& locks
   const auto count = std::ranges::count(locks, false, &LockStatus::reserved);
   const std::string question = fmt::format("Break {} lock{} of {}?", count, count == 1 ? "" : "s",
                                            printable(holder.to_string()));
-  if (count == 0 || ask_to_confirm_break(table, question)) return true;
+  if (count == 0 || ask_to_confirm_break(table + kill_advice, question)) return true;
   warn("canceled; no lock was changed");
   return false;
 }
@@ -122,7 +125,8 @@ int break_lock(const CommonOptions& common, const std::string& key, bool skips_c
   const auto lock = inspect(client, key, common.scope);
   const bool is_confirmed =
       !lock || skips_confirmation ||
-      ask_to_confirm_break(format_details(*lock, client.options().best_effort, common.color),
+      ask_to_confirm_break(format_details(*lock, client.options().best_effort, common.color) +
+                               (lock->reserved ? reservation_advice : kill_advice),
                            "Break the lock?");
   if (!is_confirmed) warn("canceled; the lock was not changed");
 

@@ -38,7 +38,7 @@ int report_errors(const std::function<int()>& action) {
     return report_failure(status::unavailable, error_message(error));
   } catch (const RestartGuardTimeout& error) {
     return report_failure(status::unavailable,
-                          error_message(error) + "; try again then, or set a longer --wait");
+                          error_message(error) + "; set a longer --wait to outlast it");
   } catch (const ServersDiffer& error) {
     return report_failure(status::clients_disagree, error_message(error));
   } catch (const SlotsDiffer& error) {

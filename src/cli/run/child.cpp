@@ -326,6 +326,9 @@ Child::ForwardedSignal Child::forward_to_remaining_processes(ReceivedSignal sign
 
 void Child::send(int signal) {
   are_daemons_exempt_ = false;
+  // The search for descendants can outlast the lease on a busy host. Stop the command meanwhile,
+  // because killing it would detach them from it.
+  if (signal == SIGKILL && (group() != 0 || !has_exited_)) kill(kill_target(), SIGSTOP);
   signal_all_processes(signal);
   if (signal == SIGKILL) {
     kill_all([this] { return processes(); });

@@ -5,7 +5,9 @@
 
 #include "event_loop.hpp"
 #include "scenario.hpp"
+#include "support/contains.hpp"
 #include "support/lock_types.hpp"
+#include "support/message_of.hpp"
 
 namespace visible_guard_test {
 namespace {
@@ -150,6 +152,20 @@ TEST_F(VisibleGuard, InTheExceptionTypeOfAMajorityWithAStoppedServer) {
   servers[1].stop();
   mcl::MajorityLock lock(client, first, {.max_wait = 2s});
   EXPECT_TRUE(blames_guard([&] { lock.lock(); }));
+}
+
+TEST_F(VisibleGuard, NamesTheRestartedServerIfAnotherRefusesConnections) {
+  servers[1].restart();
+  mcl::with_lock(client, first, [] {}, {.majority = true})();
+  sim::sleep(3s);
+  servers[0].stop();
+  for (const sim::Server& home : servers) {
+    const mcl::MemcachedClient job(servers[0].address() + "," + servers[1].address() + "," +
+                                   servers[2].address());
+    mcl::MajorityLock lock(job, key_at(home), {.max_wait = 1s});
+    const std::string error = message_of<mcl::RestartGuardTimeout>([&] { lock.lock(); });
+    EXPECT_TRUE(contains(error, servers[1].address()));
+  }
 }
 
 TEST_F(VisibleGuard, InTheExceptionTypeOfAnInnerLock) {

@@ -22,9 +22,10 @@ bool has_usable_quorum(const LockSpec& spec) {
   std::size_t usable_servers = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     const RoutedLock replica(spec.replica(rank, RestartGuard::strict));
-    if (restart_guard_left(replica).count() == 0 &&
-        !replica.server().breaker().is_open_after_timeout())
-      ++usable_servers;
+    Server& server = replica.server();
+    const bool is_failing =
+        server.breaker().skips(CallerKind::spare) || server.clock_reader().has_evicted();
+    if (restart_guard_left(replica).count() == 0 && !is_failing) ++usable_servers;
   }
   return usable_servers >= spec.quorum_size();
 }
@@ -107,6 +108,11 @@ WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle) {
 void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
   const auto remaining_ms = restart_guard_left(lock).count();
   if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
+
+  // Name a server that is in its guard, which the first one of a majority lock need not be.
+  for (std::size_t rank = 0; lock->is_majority() && rank < max_replicas; ++rank) {
+    throw_if_blocked_by_restart_guard(RoutedLock(lock->replica(rank, RestartGuard::strict)));
+  }
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
