@@ -27,6 +27,20 @@ function(memcachedlock_use_provided_libmemcached)
   endif()
 endfunction()
 
+# Makes the target that pkg_check_modules() defined for `prefix` link a debug build of libmemcached-awesome, if
+# that is what it found. Such libraries end in -dbg, but their pkg-config file omits the suffix, so CMake would
+# link another copy.
+function(memcachedlock_correct_debug_libmemcached prefix)
+  find_library(_memcachedlock_library NAMES memcached memcached-dbg PATHS ${${prefix}_LIBDIR} NO_DEFAULT_PATH)
+  mark_as_advanced(_memcachedlock_library)
+  if(_memcachedlock_library MATCHES "-dbg\\.(a|so)$")
+    set(others ${${prefix}_LINK_LIBRARIES})
+    list(FILTER others EXCLUDE REGEX "memcached[^/]*$")
+    set_property(TARGET PkgConfig::${prefix} PROPERTY INTERFACE_LINK_LIBRARIES ${_memcachedlock_library} ${others})
+    set(${prefix}_LINK_LIBRARIES ${_memcachedlock_library} ${others} PARENT_SCOPE)
+  endif()
+endfunction()
+
 # Defines PkgConfig::LIBMEMCACHED if libmemcached is found, unless the project has that target.
 # Projects can rely on that target, so it is defined even if we use a provided one.
 # The arguments are those of pkg_check_modules(), such as QUIET.
@@ -45,6 +59,9 @@ macro(memcachedlock_find_libmemcached)
 
   if(PKG_CONFIG_FOUND AND NOT TARGET PkgConfig::LIBMEMCACHED)
     pkg_check_modules(${_memcachedlock_prefix} ${ARGN} IMPORTED_TARGET libmemcached>=1.0.18)
+    if(TARGET PkgConfig::${_memcachedlock_prefix})
+      memcachedlock_correct_debug_libmemcached(${_memcachedlock_prefix})
+    endif()
     if(TARGET PkgConfig::_memcachedlock_LIBMEMCACHED)
       add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
       target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE PkgConfig::_memcachedlock_LIBMEMCACHED)
@@ -58,9 +75,9 @@ endmacro()
 function(memcachedlock_complete_static_libmemcached result)
   set(names "")
   set(libraries ${_memcachedlock_LIBMEMCACHED_LINK_LIBRARIES} ${LIBMEMCACHED_LINK_LIBRARIES})
-  if(TARGET PkgConfig::LIBMEMCACHED AND "${libraries}" MATCHES "([^;]*)/libmemcached\\.a(;|$)")
+  if(TARGET PkgConfig::LIBMEMCACHED AND "${libraries}" MATCHES "([^;]*)/libmemcached(-dbg)?\\.a(;|$)")
     set(folder "${CMAKE_MATCH_1}")
-    foreach(name IN ITEMS libmemcached.a libhashkit.a libp9y.a)
+    foreach(name IN ITEMS libmemcached${CMAKE_MATCH_2}.a libhashkit${CMAKE_MATCH_2}.a libp9y.a)
       if(EXISTS "${folder}/${name}")
         list(APPEND names ${name})
       endif()

@@ -19,6 +19,13 @@ vcpkg_cmake_configure(SOURCE_PATH "${SOURCE_PATH}"
     -DMEMCACHEDLOCK_BUILD_TESTS=OFF)
 vcpkg_cmake_install()
 vcpkg_cmake_config_fixup(CONFIG_PATH lib/cmake/memcachedlock)
+
+# The debug libmemcached.pc names libraries that do not exist, because it omits their suffix -dbg. Our file already
+# lists the archives, which are in the same directory as ours.
+set(debug_pc_file "${CURRENT_PACKAGES_DIR}/debug/lib/pkgconfig/memcachedlock.pc")
+if(VCPKG_LIBRARY_LINKAGE STREQUAL "static" AND EXISTS "${debug_pc_file}")
+  vcpkg_replace_string("${debug_pc_file}" "Requires: libmemcached " "Requires: ")
+endif()
 vcpkg_fixup_pkgconfig()
 
 file(REMOVE_RECURSE

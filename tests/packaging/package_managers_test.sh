@@ -57,10 +57,10 @@ new_project() {
 # libmemcached. A library is prefixed with "system:" unless it comes from this test.
 check_program() {
   local loaded
-  loaded=$(ldd build/service | awk -v work="$work" '$1 ~ /^libmemcached(lock)?\.so/ {
+  loaded=$(ldd build/service | awk -v work="$work" '$1 ~ /^libmemcached(lock|-dbg)?\.so/ {
     sub(/\.so.*/, "", $1)
     print (index($3, work) == 1 ? "" : "system:") $1
-  }' | sort | xargs)
+  }' | LC_ALL=C sort | xargs)
   [ "$loaded" = "$1" ] || fail "the program loads '$loaded' instead of '$1'"
   "$source/tests/packaging/example_test.sh" "$PWD/build/service" '^rebuilding the reports$'
 }
@@ -115,7 +115,7 @@ test_vcpkg() {
   mkdir -p "$VCPKG_ROOT/ports"
   cp -r "$tools"/share/vcpkg/{.vcpkg-root,LICENSE.txt,scripts,triplets} "$VCPKG_ROOT"
   cp -r "$tools"/share/vcpkg/ports/vcpkg-cmake{,-config} "$VCPKG_ROOT/ports"
-  local port commands
+  local port commands directory flags
   for port in libmemcached-awesome fmt openssl; do
     mkdir "$VCPKG_ROOT/ports/$port"
     cp "$source/tests/packaging/stand_ins/portfile.cmake" "$VCPKG_ROOT/ports/$port"
@@ -134,10 +134,30 @@ test_vcpkg() {
   grep -qFx "$(head -1 "$source/cmake/vcpkg/usage")" "$work/log" || fail "vcpkg does not print the usage file"
   check_program ""
 
+  new_project "vcpkg static debug" memcachedlock
+  quietly bash -ec "${commands/=Release/=Debug}"
+  check_program ""
+
+  for directory in lib debug/lib; do
+    echo "== vcpkg static with $directory/pkgconfig"
+    flags=$(PKG_CONFIG_PATH=$VCPKG_ROOT/installed/x64-linux/$directory/pkgconfig pkg-config --cflags --libs memcachedlock)
+    # shellcheck disable=SC2086  # The flags are separate words.
+    quietly c++ -std=c++20 main.cpp -o build/service $flags -Wl,--trace
+    if grep -E '/lib(memcached|hashkit)' "$work/log" | grep -vF "$VCPKG_ROOT"; then
+      fail "the link needs the system's libmemcached"
+    fi
+    check_program ""
+  done
+
   new_project "vcpkg shared" memcachedlock
   commands=${commands/vcpkg install/vcpkg install --triplet=x64-linux-dynamic}
-  quietly bash -ec "${commands/cmake -B build/cmake -B build -DVCPKG_TARGET_TRIPLET=x64-linux-dynamic}"
+  commands=${commands/cmake -B build/cmake -B build -DVCPKG_TARGET_TRIPLET=x64-linux-dynamic}
+  quietly bash -ec "$commands"
   check_program "libmemcached libmemcachedlock"
+
+  new_project "vcpkg shared debug" memcachedlock
+  quietly bash -ec "${commands/=Release/=Debug}"
+  check_program "libmemcached-dbg libmemcachedlock"
 }
 
 test_meson() {
