@@ -13,9 +13,10 @@ function(memcachedlock_use_provided_libmemcached)
     return()
   endif()
 
-  # Conan generates its config files directly in a directory of CMAKE_PREFIX_PATH. A normal search
-  # would also find an installed copy that the project has not asked for, and override pkg-config.
-  foreach(directory IN LISTS CMAKE_PREFIX_PATH)
+  # Conan generates its config files directly in libmemcached_DIR (CMakeConfigDeps) or in a directory of
+  # CMAKE_PREFIX_PATH (CMakeDeps). A normal search would also find an installed copy that the project has not
+  # asked for, and override pkg-config.
+  foreach(directory IN LISTS libmemcached_DIR CMAKE_PREFIX_PATH)
     if(NOT TARGET libmemcached::libmemcached AND EXISTS "${directory}/libmemcached-config.cmake")
       find_package(libmemcached CONFIG QUIET PATHS "${directory}" NO_DEFAULT_PATH)
     endif()

@@ -20,7 +20,8 @@ class Memcachedlock(ConanFile):
     settings = "os", "arch", "compiler", "build_type"
     options = {"shared": [True, False]}
     default_options = {"shared": False}
-    requires = "libmemcached/[>=1.0.18]", "fmt/[>=9]", "openssl/[>=3]"
+    # Conan selects the newest version in a range, and packages such as libcurl and libpqxx reject OpenSSL 4.
+    requires = "libmemcached/[>=1.0.18]", "fmt/[>=9]", "openssl/[>=3 <4]"
     generators = "CMakeDeps"
 
     @property

@@ -71,8 +71,8 @@ test_conan() {
   quietly conan profile detect
   printf 'tools.cmake.cmaketoolchain:%s\n' generator=Ninja "extra_variables={'CMAKE_CXX_FLAGS_RELEASE': '-O0'}" \
     >"$CONAN_HOME/global.conf"
-  local package commands
-  for package in libmemcached/1.0.18 fmt/9.1.0 openssl/3.0.0; do
+  local package commands generator
+  for package in libmemcached/1.0.18 fmt/9.1.0 openssl/{3.0.0,4.0.1} libcurl/8.0.0; do
     quietly conan create "$source/tests/packaging/stand_ins" --name "${package%/*}" --version "${package#*/}"
   done
   commands=$(manual Conan sh)
@@ -90,23 +90,29 @@ test_conan() {
   check_program ""
   cmp "$source/LICENSE" "$CONAN_HOME"/p/b/memca*/p/licenses/LICENSE
 
-  new_project "Conan shared" memcachedlock
-  quietly bash -ec "${commands//--build=missing/--build=missing -o \'*:shared=True\'}"
+  echo "== Conan with a later requirement that rejects OpenSSL 4"
+  quietly conan graph info --requires={memcachedlock,libcurl}/'[*]' -s compiler.cppstd=20
+
+  new_project "Conan shared with header-only fmt" memcachedlock
+  quietly bash -ec "${commands//--build=missing/--build=missing -o \'*:shared=True\' -o \'fmt/*:header_only=True\'}"
   # shellcheck disable=SC1091  # Conan generates this file.
   (set +u && source build/conanrun.sh && check_program "libmemcached libmemcachedlock")
 
-  new_project "Conan dependencies with FetchContent" memcachedlock
-  {
-    manual 'Package managers' cmake | grep -v memcachedlock
-    manual 'As a CMake subproject' cmake
-  } >CMakeLists.txt
-  quietly conan install --requires={libmemcached,fmt,openssl}/'[*]' -g CMakeDeps -g CMakeToolchain -of build
-  quietly cmake -B build -DCMAKE_TOOLCHAIN_FILE=conan_toolchain.cmake -DCMAKE_BUILD_TYPE=Release \
-    -DFETCHCONTENT_SOURCE_DIR_MEMCACHEDLOCK="$PWD/memcachedlock"
-  quietly cmake --build build
-  check_program ""
-  ninja -C build -t deps >headers
-  grep -qE "$CONAN_HOME/.*/libmemcached-1.0/memcached.h" headers || fail "the library ignores Conan's headers"
+  for generator in CMakeDeps CMakeConfigDeps; do
+    new_project "FetchContent with $generator" memcachedlock
+    {
+      manual 'Package managers' cmake | grep -v memcachedlock
+      manual 'As a CMake subproject' cmake
+    } >CMakeLists.txt
+    quietly conan install --requires={libmemcached,fmt,openssl}/'[*]' -g $generator -g CMakeToolchain -of build \
+      -o 'fmt/*:header_only=True'
+    quietly cmake -B build -DCMAKE_TOOLCHAIN_FILE=conan_toolchain.cmake -DCMAKE_BUILD_TYPE=Release \
+      -DFETCHCONTENT_SOURCE_DIR_MEMCACHEDLOCK="$PWD/memcachedlock"
+    quietly cmake --build build
+    check_program ""
+    ninja -C build -t deps >headers
+    grep -q '/conan_home/.*/libmemcached-1.0/memcached.h' headers || fail "the library ignores Conan's headers"
+  done
 }
 
 test_vcpkg() {
