@@ -28,55 +28,38 @@ function(memcachedlock_use_provided_libmemcached)
   endif()
 endfunction()
 
-# Makes the target that pkg_check_modules() defined for `prefix` link a debug build of libmemcached-awesome, if
-# that is what it found. Such libraries end in -dbg, but their pkg-config file omits the suffix, so CMake would
-# link another copy.
-function(memcachedlock_correct_debug_libmemcached prefix)
-  find_library(_memcachedlock_library NAMES memcached memcached-dbg PATHS ${${prefix}_LIBDIR} NO_DEFAULT_PATH)
+# Uses the libmemcached that pkg-config finds, if any. The argument is QUIET or REQUIRED.
+function(memcachedlock_use_installed_libmemcached mode)
+  find_package(PkgConfig ${mode})
+  if(PKG_CONFIG_FOUND)
+    pkg_check_modules(_memcachedlock ${mode} IMPORTED_TARGET libmemcached>=1.0.18)
+  endif()
+  if(NOT TARGET PkgConfig::_memcachedlock)
+    return()
+  endif()
+
+  # The libraries of a debug build of libmemcached-awesome end in -dbg. Its pkg-config file omits that suffix, so
+  # CMake would link another copy.
+  find_library(_memcachedlock_library NAMES memcached memcached-dbg PATHS ${_memcachedlock_LIBDIR} NO_DEFAULT_PATH)
   mark_as_advanced(_memcachedlock_library)
   if(_memcachedlock_library MATCHES "-dbg\\.(a|so)$")
-    set(others ${${prefix}_LINK_LIBRARIES})
+    set(others ${_memcachedlock_LINK_LIBRARIES})
     list(FILTER others EXCLUDE REGEX "memcached[^/]*$")
-    set_property(TARGET PkgConfig::${prefix} PROPERTY INTERFACE_LINK_LIBRARIES ${_memcachedlock_library} ${others})
-    set(${prefix}_LINK_LIBRARIES ${_memcachedlock_library} ${others} PARENT_SCOPE)
+    set_property(TARGET PkgConfig::_memcachedlock PROPERTY INTERFACE_LINK_LIBRARIES ${_memcachedlock_library} ${others})
   endif()
+  memcachedlock_use_libmemcached(PkgConfig::_memcachedlock)
 endfunction()
 
-# Defines PkgConfig::LIBMEMCACHED if libmemcached is found, unless the project has that target.
-# Projects can rely on that target, so it is defined even if we use a provided one.
-# The arguments are those of pkg_check_modules(), such as QUIET.
-macro(memcachedlock_find_libmemcached)
-  # pkg_check_modules() overwrites cached variables, so it gets another prefix if the project uses
-  # the usual one. The choice is cached, because the next run of CMake also sees our own variables.
-  if(NOT _memcachedlock_prefix)
-    get_directory_property(_memcachedlock_variables VARIABLES)
-    if(";${_memcachedlock_variables}" MATCHES ";LIBMEMCACHED_")
-      set(_memcachedlock_prefix _memcachedlock_LIBMEMCACHED CACHE INTERNAL "")
-    else()
-      set(_memcachedlock_prefix LIBMEMCACHED CACHE INTERNAL "")
-    endif()
-    unset(_memcachedlock_variables)
-  endif()
-
-  if(PKG_CONFIG_FOUND AND NOT TARGET PkgConfig::LIBMEMCACHED)
-    pkg_check_modules(${_memcachedlock_prefix} ${ARGN} IMPORTED_TARGET libmemcached>=1.0.18)
-    if(TARGET PkgConfig::${_memcachedlock_prefix})
-      memcachedlock_correct_debug_libmemcached(${_memcachedlock_prefix})
-    endif()
-    if(TARGET PkgConfig::_memcachedlock_LIBMEMCACHED)
-      add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
-      target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE PkgConfig::_memcachedlock_LIBMEMCACHED)
-    endif()
-  endif()
-  memcachedlock_use_libmemcached(PkgConfig::LIBMEMCACHED)
-endmacro()
-
-# Completes PkgConfig::LIBMEMCACHED if libmemcached is an archive. Its pkg-config file omits the
-# archives that it needs. Sets `result` to the file names of all of them, in the order of the link.
+# Completes memcachedlock::libmemcached if it is an archive from pkg-config, whose file omits the archives that it
+# needs. Sets `result` to the file names of all of them, in the order of the link.
 function(memcachedlock_complete_static_libmemcached result)
   set(names "")
-  set(libraries ${_memcachedlock_LIBMEMCACHED_LINK_LIBRARIES} ${LIBMEMCACHED_LINK_LIBRARIES})
-  if(TARGET PkgConfig::LIBMEMCACHED AND "${libraries}" MATCHES "([^;]*)/libmemcached(-dbg)?\\.a(;|$)")
+  set(libraries "")
+  get_target_property(target memcachedlock::libmemcached INTERFACE_LINK_LIBRARIES)
+  if(target MATCHES "^PkgConfig::")
+    get_target_property(libraries ${target} INTERFACE_LINK_LIBRARIES)
+  endif()
+  if(libraries MATCHES "([^;]*)/libmemcached(-dbg)?\\.a(;|$)")
     set(folder "${CMAKE_MATCH_1}")
     foreach(name IN ITEMS libmemcached${CMAKE_MATCH_2}.a libhashkit${CMAKE_MATCH_2}.a libp9y.a)
       if(EXISTS "${folder}/${name}")
@@ -84,8 +67,9 @@ function(memcachedlock_complete_static_libmemcached result)
       endif()
     endforeach()
     list(TRANSFORM names PREPEND "${folder}/" OUTPUT_VARIABLE archives)
+    # On our own target, the archives would end up after libraries that they need, such as libsasl2.
     # hashkit may take its AES from OpenSSL.
-    set_property(TARGET PkgConfig::LIBMEMCACHED APPEND PROPERTY
+    set_property(TARGET ${target} APPEND PROPERTY
       INTERFACE_LINK_LIBRARIES ${archives} $<TARGET_NAME_IF_EXISTS:OpenSSL::Crypto>)
   endif()
   set(${result} "${names}" PARENT_SCOPE)

@@ -25,14 +25,23 @@ config_file installed/lib/cmake/libmemcached libmemcached::libmemcached
 printf 'add_library(OpenSSL::%s INTERFACE IMPORTED)\n' SSL Crypto >"$work/generated/OpenSSLConfig.cmake"
 like_conan=(-DCMAKE_PREFIX_PATH="$work/installed;$work/generated" -DCMAKE_FIND_PACKAGE_PREFER_CONFIG=ON)
 
-# expect LIBRARY OPTION...: with these CMake options, both of our targets link LIBRARY and no other libmemcached.
+# The pkg-config file of a static libmemcached lists some of the archives that it needs, and omits others.
+mkdir -p "$work/static/lib/pkgconfig"
+archives=("$work"/static/lib/lib{memcached,listed,hashkit,p9y}.a)
+touch "${archives[@]}"
+printf '%s\n' 'Name: libmemcached' 'Description: static' 'Version: 1.1.4' \
+  "Libs: -L$work/static/lib -lmemcached -llisted" >"$work/static/lib/pkgconfig/libmemcached.pc"
+
+# expect LIBRARIES OPTION...: with these CMake options, both of our targets link LIBRARIES in this order, and no other
+# libmemcached.
 expect() {
   local way target linked
   for way in -DSOURCE="$source" -Dmemcachedlock_ROOT="$prefix"; do
     rm -rf "$work/build"
     cmake -G Ninja -S "$source/tests/packaging/choice" -B "$work/build" "$way" "${@:2}" >/dev/null || true
     for target in with_memcachedlock with_header_only; do
-      linked=$(ninja -C "$work/build" -t commands $target | tail -1 | grep -oE '[^ ]*libmemcached\.(a|so)' | sort -u) || true
+      linked=$(ninja -C "$work/build" -t commands $target | tail -1 |
+        grep -oE '[^ ]*lib(memcached|listed|hashkit|p9y)\.(a|so)' | awk '!seen[$0]++' | xargs) || true
       [ "$linked" != "$1" ] || continue
       echo "$way ${*:2}: $target links '$linked' instead of $1"
       status=1
@@ -49,8 +58,9 @@ expect /generated/libmemcached.a "${like_conan[@]}"
 expect /imported/libmemcached.a -DCMAKE_PREFIX_PATH="$work/generated" -DOWN=imported
 expect "$system" -DCMAKE_PREFIX_PATH="$work/renamed"
 expect "$system" -DCMAKE_PREFIX_PATH="$work/failed"
-expect "$system" -DOWN=wrapper
 expect "$system" -DCMAKE_PREFIX_PATH="$work/installed" -DCMAKE_INSTALL_PREFIX="$work/installed"
+expect "${archives[*]}" -DCMAKE_PREFIX_PATH="$work/static"
+expect "${archives[*]}" -DCMAKE_PREFIX_PATH="$work/static" -DOWN=searched
 
 # Our own tests must configure with a provided target too.
 cmake -G Ninja -S "$source" -B "$work/top" "${like_conan[@]}" -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
