@@ -14,7 +14,7 @@ namespace {
 constexpr const char* usage = R"(usage: behavior_table write SEED DIRECTORY EXCEPTIONS
          Write the table to DIRECTORY, and check its rules.
        behavior_table show|trace SEED 'KIND CALL SITUATION'
-         Print the rows that match a shell pattern. `trace` also prints every request.
+         Print the rows that match a shell pattern. `trace` also prints their requests.
 )";
 
 int write(std::uint64_t seed, const std::string& directory, const std::string& exceptions) {

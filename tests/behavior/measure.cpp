@@ -63,6 +63,7 @@ void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
   row.context->arrange(world);
   if (row.fault != nullptr) row.fault->inject(world);
 
+  sim::note("the call begins");
   const sim::Time began = sim::now();
   const long earlier_commands = world.commands;
   const int earlier_threads = sim::this_host().threads_started;
@@ -72,6 +73,7 @@ void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
   } catch (const mcl::Error& error) {
     text = fmt::format("{0}\n{0}: {1}\n", class_of(error), normalize(error.what()));
   }
+  sim::note("the call ends");
   cell.time = sim::now() - began;
   cell.commands = world.commands - earlier_commands;
 
@@ -111,9 +113,11 @@ void run_in_child(const std::function<void()>& work) { waitpid(start_child(work)
 
 /// Runs the cells of this kind that no other worker has taken.
 void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRow> shared,
-              std::uint64_t seed) {
+              std::uint64_t seed, bool traces) {
+  sim::report().is_tracing = false;  // The setup is long, and the same for all rows.
   sim::begin_run(0);
   World world(kind);
+  sim::report().is_tracing = traces;
   for (std::size_t index = 0; index < rows.size(); ++index) {
     const Row& row = rows[index];
     for (std::size_t column = 0; row.kind == &kind && column < cell_count(row); ++column) {
@@ -177,10 +181,9 @@ void measure(std::vector<Row>& rows, std::uint64_t seed, bool traces) {
   const std::span shared(static_cast<SharedRow*>(memory), rows.size());
 
   const auto work = [&] {
-    sim::report().is_tracing = traces;
     for (const Kind& kind : kinds()) {
       if (std::ranges::find(rows, &kind, &Row::kind) == rows.end()) continue;
-      run_in_child([&] { run_kind(kind, rows, shared, seed); });
+      run_in_child([&] { run_kind(kind, rows, shared, seed, traces); });
     }
   };
   std::vector<pid_t> workers(traces ? 1 : std::max(std::thread::hardware_concurrency(), 1U));

@@ -11,8 +11,8 @@ namespace behavior {
 /// Returns all rows of the table, without their cells.
 [[nodiscard]] std::vector<Row> list_rows();
 
-/// Fills in the cells, using all processor cores. `traces` prints every request of every cell.
-/// Throws std::runtime_error if a cell crashes or hangs.
+/// Fills in the cells, using all processor cores. `traces` prints the requests of each cell,
+/// without those that set up its World. Throws std::runtime_error if a cell crashes or hangs.
 void measure(std::vector<Row>& rows, std::uint64_t seed, bool traces);
 
 }  // namespace behavior
