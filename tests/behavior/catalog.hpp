@@ -21,6 +21,8 @@ enum class Deployment { one_server, three_servers, proxy };
 /// A kind of lock, which has one file of the table.
 struct Kind {
   std::string name;
+  /// The kind whose rows the file does not repeat. If it is empty, the file has all rows.
+  std::string base;
   Deployment deployment = Deployment::one_server;
   mcl::LockType type = mcl::LockType::lock;
   mcl::LockOptions options = {};

@@ -64,6 +64,39 @@ std::string heading() {
   return join_columns(label("call", "situation"), columns);
 }
 
+using Rows = std::vector<const Row*>;
+
+/// Returns the names of the calls, contexts and faults that occur in the rows.
+std::set<std::string> names_in(const Rows& rows) {
+  std::set<std::string> names;
+  for (const Row* const row : rows) {
+    names.insert({row->call->name, row->context->name});
+    if (row->fault != nullptr) names.insert(row->fault->name);
+  }
+  return names;
+}
+
+/// The file names what only the base has, because a missing row would otherwise look the same as
+/// one that equals the base's.
+std::string file_text(const Kind& kind, const Rows& rows, const Rows& base_rows) {
+  std::string text = fmt::format("base: {}\n", kind.base.empty() ? "none" : kind.base);
+  const std::set<std::string> own_names = names_in(rows);
+  for (const std::string& name : names_in(base_rows)) {
+    if (!own_names.contains(name)) text += fmt::format("without: {}\n", name);
+  }
+
+  std::set<std::string> base_lines;
+  for (const Row* const row : base_rows) base_lines.insert(to_text(*row));
+  const Call* previous_call = nullptr;
+  for (const Row* const row : rows) {
+    const std::string line = to_text(*row);
+    if (base_lines.contains(line)) continue;
+    if (std::exchange(previous_call, row->call) != row->call) text += "\n" + heading();
+    text += line;
+  }
+  return text;
+}
+
 }  // namespace
 
 std::string to_text(const Row& row) {
@@ -75,15 +108,14 @@ std::string to_text(const Row& row) {
 
 void write_table(std::span<const Row> rows, const std::filesystem::path& directory) {
   std::map<std::string, std::string> files;
+  std::map<std::string, Rows> by_kind{{"", {}}};
   std::set<std::string> messages;
-  const Call* previous_call = nullptr;
   for (const Row& row : rows) {
-    std::string& text = files[row.kind->name];
-    if (std::exchange(previous_call, row.call) != row.call)
-      text += (text.empty() ? "" : "\n") + heading();
-    text += to_text(row);
+    by_kind[row.kind->name].push_back(&row);
     for (const Cell& cell : row.cells) messages.insert(cell.messages.begin(), cell.messages.end());
   }
+  for (const Kind& kind : kinds())
+    files[kind.name] = file_text(kind, by_kind.at(kind.name), by_kind.at(kind.base));
   for (const std::string& message : messages) files["messages"] += message + "\n";
 
   for (const auto& [name, text] : files) {

@@ -11,7 +11,7 @@ namespace behavior {
 
 [[nodiscard]] std::string to_text(const Row& row);
 
-/// Writes one file per kind of lock, and `messages.txt`.
+/// Writes `messages.txt`, and for each kind of lock a file with the rows that differ from its base.
 void write_table(std::span<const Row> rows, const std::filesystem::path& directory);
 
 }  // namespace behavior
