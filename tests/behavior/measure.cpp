@@ -34,8 +34,8 @@ constexpr sim::Time recovery_time = 3s;
 struct SharedCell {
   std::atomic<bool> is_taken;
   bool is_complete;
-  sim::Time time;
-  std::optional<sim::Time> handoff;
+  Cost cost;
+  std::optional<Cost> handoff;
   long commands;
   int threads;
   int locked_keys;
@@ -58,6 +58,20 @@ std::string class_of(const mcl::Error& error) {
   return dynamic_cast<const mcl::Unavailable*>(&error) != nullptr ? "Unavailable" : "ServerError";
 }
 
+/// Counts the timeouts that lie within the period. Concurrent ones count once, because they delay a
+/// call only once.
+Cost cost_between(sim::Time began, sim::Time ended, const std::set<sim::SocketTimeout>& timeouts) {
+  Cost cost{.time = ended - began};
+  sim::Time counted_until = began;
+  for (const sim::SocketTimeout& timeout : timeouts) {
+    const bool is_full_length = timeout.ended - timeout.began >= network_timeout;
+    if (!is_full_length || timeout.began < counted_until || timeout.ended > ended) continue;
+    ++cost.timeouts;
+    counted_until = timeout.ended;
+  }
+  return cost;
+}
+
 void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
   world.choose_keys(size, row.call->lock_objects);
   row.context->arrange(world);
@@ -74,7 +88,8 @@ void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
     text = fmt::format("{0}\n{0}: {1}\n", class_of(error), normalize(error.what()));
   }
   sim::note("the call ends");
-  cell.time = sim::now() - began;
+  std::set<sim::SocketTimeout> timeouts = sim::running->socket_timeouts;
+  cell.cost = cost_between(began, sim::now(), timeouts);
   cell.commands = world.commands - earlier_commands;
 
   world.destroy_locks();
@@ -82,8 +97,10 @@ void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
 
   world.end_faults();
   world.join_others();
-  if (world.handed_over_at && row.call->phase == Phase::releasing)
-    cell.handoff = *world.handed_over_at - began;
+  if (world.handed_over_at && row.call->phase == Phase::releasing) {
+    timeouts.merge(world.waiter_timeouts);
+    cell.handoff = cost_between(began, *world.handed_over_at, timeouts);
+  }
   sim::sleep(recovery_time);
   // After a partition, TCP can deliver an old request just as that time ends.
   if (world.count_locked_keys() > 0 && row.has(Fault::Effect::hangs_one)) sim::sleep(recovery_time);
@@ -138,7 +155,7 @@ void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRo
 }
 
 Cell to_cell(const SharedCell& shared) {
-  Cell cell{.time = shared.time,
+  Cell cell{.cost = shared.cost,
             .handoff = shared.handoff,
             .commands = shared.commands,
             .threads = shared.threads,

@@ -12,11 +12,17 @@
 
 namespace behavior {
 
+/// An elapsed time, and how many consecutive network timeouts are part of it.
+struct Cost {
+  sim::Time time{};
+  int timeouts = 0;
+};
+
 /// What a user can observe of one call.
 struct Cell {
   std::string result = {};  ///< A word for the return value, or the class of the exception.
-  sim::Time time{};
-  std::optional<sim::Time> handoff = {};  ///< The time until a waiter got the last key.
+  Cost cost = {};
+  std::optional<Cost> handoff = {};  ///< The time until a waiter got the last key.
   long commands = 0;
   int threads = 0;
   int locked_keys = 0;  ///< The keys that are still locked after the fault has ended.

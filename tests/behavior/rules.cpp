@@ -34,16 +34,17 @@ bool grows_per_key(const Comparison& one) {
   const int further_round_trips = row.kind->options.majority                          ? 18
                                   : row.kind->deployment == Deployment::three_servers ? 6
                                                                                       : 2;
-  sim::Time before = row.cells[one.column - 1].time;
+  sim::Time before = row.cells[one.column - 1].cost.time;
   if (row.has(hangs_one) && before < network_timeout) before += network_timeout;
   const int added_keys = sizes[one.column] - sizes[one.column - 1];
   const int allowed = (added_keys / 2 + further_round_trips) * row.call->lock_objects;
   const sim::Time unit = row.has(slows_one) ? slow_round_trip : round_trip;
-  return added_keys > 1 && (one.cell.time - before) / unit > allowed;
+  return added_keys > 1 && (one.cell.cost.time - before) / unit > allowed;
 }
 
 bool waits_for_several_timeouts(const Comparison& one) {
-  return one.row.has(hangs_one) && one.cell.time - one.healthy.time > network_timeout * 3 / 2;
+  return one.row.has(hangs_one) &&
+         one.cell.cost.time - one.healthy.cost.time > network_timeout * 3 / 2;
 }
 
 bool fails_with_a_quorum(const Comparison& one) {

@@ -14,12 +14,12 @@ namespace {
 constexpr int situation_width = 28;
 constexpr int cell_width = 22;
 
-std::string time_text(sim::Time time) {
-  const auto round_trips = (time + round_trip / 4) / round_trip;
-  const auto per_timeout = network_timeout / round_trip;
-  if (round_trips < per_timeout) return std::to_string(round_trips);
-  if (round_trips % per_timeout == 0) return fmt::format("{}T", round_trips / per_timeout);
-  return fmt::format("{}T+{}", round_trips / per_timeout, round_trips % per_timeout);
+std::string cost_text(const Cost& cost) {
+  const sim::Time rest = cost.time - cost.timeouts * network_timeout;
+  const auto round_trips = (rest + round_trip / 4) / round_trip;
+  if (cost.timeouts == 0) return std::to_string(round_trips);
+  if (round_trips == 0) return fmt::format("{}T", cost.timeouts);
+  return fmt::format("{}T+{}", cost.timeouts, round_trips);
 }
 
 /// Returns the largest power of ten that does not exceed `count`.
@@ -31,13 +31,13 @@ std::string to_text(const Row& row, std::size_t column) {
   const Cell& cell = row.cells[column];
   const bool is_wiped = row.has(Fault::Effect::wipes_one);
   const bool is_jittered = is_wiped && row.call->phase != Phase::acquiring;
-  const sim::Time bound = 2 * network_timeout + 5 * round_trip * sizes[column];
-  const auto show = [&](sim::Time time) {
-    const bool is_bounded = is_jittered && time >= round_trip && time < bound;
-    return is_bounded ? "<" + time_text(bound) : time_text(time);
+  const sim::Time bound = 2s + 5 * round_trip * sizes[column];
+  const auto show = [&](const Cost& cost) {
+    const bool is_bounded = is_jittered && cost.time >= round_trip && cost.time < bound;
+    return is_bounded ? fmt::format("<{}", bound / round_trip) : cost_text(cost);
   };
 
-  std::string text = cell.result + " " + show(cell.time);
+  std::string text = cell.result + " " + show(cell.cost);
   if (cell.handoff) text += " next:" + show(*cell.handoff);
   if (cell.commands >= 10 && !is_wiped) text += fmt::format(" c{}", magnitude(cell.commands));
   if (cell.threads >= 10 && !is_jittered) text += fmt::format(" t{}", magnitude(cell.threads));

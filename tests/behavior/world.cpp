@@ -132,7 +132,9 @@ void World::wait_in_thread() {
 void World::wait_for_last_key(const mcl::MemcachedClient& by, mcl::Mode mode) try {
   mcl::Lock lock(by, keys().back(),
                  {.renew = false, .mode = mode, .majority = kind.options.majority});
-  if (lock.try_lock_for(8s)) handed_over_at = sim::now();
+  if (!lock.try_lock_for(8s)) return;
+  handed_over_at = sim::now();
+  waiter_timeouts = sim::running->socket_timeouts;
 } catch (const mcl::Error&) {  // The cell then shows no handoff.
 }
 

@@ -13,6 +13,7 @@
 #include "catalog.hpp"
 #include "proxy.hpp"
 #include "simulator/process.hpp"
+#include "simulator/scheduler.hpp"
 #include "simulator/server.hpp"
 
 namespace behavior {
@@ -99,8 +100,9 @@ class World {
   const std::shared_ptr<Warnings> warnings = std::make_shared<Warnings>();
   mcl::MemcachedClient client;
   std::function<void()> halfway_through_work;
-  /// When the last waiter got its key.
+  /// When the last waiter got its key, and the timeouts that it had waited for by then.
   std::optional<sim::Time> handed_over_at;
+  std::set<sim::SocketTimeout> waiter_timeouts;
 
  private:
   std::string start_servers();

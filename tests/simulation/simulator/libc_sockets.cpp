@@ -14,6 +14,7 @@
 #include <cstring>
 
 #include "simulator/network.hpp"
+#include "simulator/random.hpp"
 #include "simulator/real.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
@@ -66,9 +67,14 @@ Endpoint endpoint_of(const sockaddr* address) {
   return {ntohl(internet->sin_addr.s_addr), ntohs(internet->sin_port)};
 }
 
+bool is_tcp(const pollfd& polled) {
+  return dynamic_cast<const TcpSocket*>(slot_of(polled.fd).get()) != nullptr;
+}
+
 int poll_until(std::span<pollfd> polled, Time deadline) {
   std::array<const void*, 4> files{};
   if (polled.size() > files.size()) fail("a poll() of so many descriptors is not simulated");
+  const Time began = now();
   for (bool has_timed_out = false;;) {
     int ready = 0;
     for (std::size_t at = 0; at < polled.size(); ++at) {
@@ -78,6 +84,8 @@ int poll_until(std::span<pollfd> polled, Time deadline) {
       polled[at].revents = static_cast<short>(events);
       ready += events != 0 ? 1 : 0;
     }
+    if (ready == 0 && has_timed_out && is_schedule_fixed() && std::ranges::any_of(polled, is_tcp))
+      running->socket_timeouts.insert({began, now()});
     if (ready > 0 || has_timed_out) return ready;
     has_timed_out = !wait(std::span(files).first(polled.size()), deadline);
   }

@@ -90,10 +90,15 @@ void yield() {
   reschedule();
 }
 
+void pass_timeouts_to(Thread& thread) {
+  if (running != nullptr) thread.socket_timeouts.merge(std::set(running->socket_timeouts));
+}
+
 void end_wait(Thread& thread, bool has_timed_out) {
   std::erase_if(waits, [&](const Wait& wait) { return wait.thread == &thread; });
   ++thread.ended_waits;
   thread.has_timed_out = has_timed_out;
+  pass_timeouts_to(thread);
   ready.push_back(&thread);
 }
 
@@ -107,6 +112,7 @@ void thread_main() noexcept {
 
 Thread& add_thread(ProcessState& process, std::function<void()> main, const Fiber& fiber) {
   threads.push_back({process, threads.size(), std::move(main), fiber});
+  pass_timeouts_to(threads.back());
   return threads.back();
 }
 

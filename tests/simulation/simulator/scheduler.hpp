@@ -6,6 +6,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <span>
 #include <vector>
 
@@ -45,6 +46,13 @@ struct ProcessState {
   MemoryImage statics = {};
 };
 
+/// A poll() of a TCP socket that has reached its time limit.
+struct SocketTimeout {
+  Time began;
+  Time ended;
+  friend auto operator<=>(const SocketTimeout&, const SocketTimeout&) = default;
+};
+
 struct Thread {
   ProcessState& process;
   const std::size_t number;
@@ -61,6 +69,9 @@ struct Thread {
   int steps_to_stall = 0;  // see stall_at_step()
   Time stall_length{};
   Time stalled_until{};
+  /// The timeouts that the thread has waited for, including those of the threads that started or
+  /// woke it. They are recorded only with a fixed schedule, to keep long random runs fast.
+  std::set<SocketTimeout> socket_timeouts = {};
 };
 
 /// The thread that runs. Null outside a run, and during a timer.
