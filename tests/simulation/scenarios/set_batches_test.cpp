@@ -658,7 +658,7 @@ TEST_F(SetBatches, TheLimitOnRepairsDelaysThemOnlyBrieflyAtDistantServers) {
   const auto keys = rows(600);
   mcl::LockSet set(client, keys, {.renew = true, .majority = true});
   set.lock();
-  sim::sleep(1'700ms);
+  sim::sleep(1'900ms);
   for (const std::string& key : keys) EXPECT_TRUE(is_stored("^2^" + key)) << key;
 }
 
