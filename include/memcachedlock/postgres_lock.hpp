@@ -66,9 +66,8 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   /// both are released.
   /// @throws std::system_error if this object already holds the lock, or another thread holds it on
   ///   the same connection.
-  void lock() { lock({}); }
-  /// Like lock(), but throws Cancelled if a stop is requested through `stop`.
-  void lock(const std::stop_token& stop) {
+  /// @throws Cancelled if a stop is requested through `stop`.
+  void lock(const std::stop_token& stop = {}) {
     const auto outer = Connections::find(connection_, key_);
     if (held_ || (outer && !is_of_this_thread(*outer))) refuse_to_wait_for_itself();
     throw_if_cancelled(stop);
@@ -102,26 +101,17 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   ///
   /// A limit of 0 or less does not wait, and a limit of more than a year waits indefinitely. The
   /// call never waits for another object on the same connection.
-  template <class Rep, class Period>
-  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
-    return try_within(detail::wait_limit(limit), {});
-  }
-  /// Like try_lock_for(), but throws Cancelled if a stop is requested through `stop`.
+  /// @throws Cancelled if a stop is requested through `stop`.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
-                                  const std::stop_token& stop) {
+                                  const std::stop_token& stop = {}) {
     return try_within(detail::wait_limit(limit), stop);
   }
 
-  /// Waits until `deadline` for the lock, and returns whether it was acquired.
-  template <class Clock, class Duration>
-  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
-    return try_within(detail::wait_limit(deadline), {});
-  }
-  /// Like try_lock_until(), but throws Cancelled if a stop is requested through `stop`.
+  /// Like try_lock_for(), but waits until `deadline`.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
-                                    const std::stop_token& stop) {
+                                    const std::stop_token& stop = {}) {
     return try_within(detail::wait_limit(deadline), stop);
   }
 
