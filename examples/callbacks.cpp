@@ -65,9 +65,7 @@ class LockedRequests {
 
   memcachedlock::MemcachedClient client_;
   // A waiter occupies no thread, so the wait timeout can be longer than with a guard.
-  // If the store does not check fencing tokens, also set RestartGuard::strict, as service.cpp does.
-  memcachedlock::LockOptions options_{
-      .timeout = 10s, .max_wait = 30s, .max_hold = 60s, .max_pending = 8};
+  memcachedlock::LockOptions options_{.max_wait = 30s, .max_hold = 60s, .max_pending = 8};
   boost::asio::thread_pool pool_{1};
 };
 

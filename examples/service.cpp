@@ -28,8 +28,6 @@ namespace {
 using Path = std::filesystem::path;
 
 const memcachedlock::LockOptions lock_options{
-    .timeout = 10s,  // lease duration: how long a crashed holder blocks the key
-    .restart_guard = memcachedlock::RestartGuard::strict,
     .max_wait = 200ms,  // longer waits throw TimedOut
     .max_hold = 60s,    // stop renewing if the holder hangs
     .max_pending = 8};  // further calls for the key throw Overloaded
@@ -158,7 +156,7 @@ int handle(const Documents& documents, int id, const Documents::Change& change,
 void await_restart_guard(const memcachedlock::MemcachedClient& client) {
   memcachedlock::Lock lock(client, "documents/startup", lock_options);
   try {
-    if (lock.try_lock_for(20s)) lock.unlock();
+    if (lock.try_lock_for(1min)) lock.unlock();
   } catch (const memcachedlock::Error& error) {
     std::fprintf(stderr, "%s\n", error.what());
   }
@@ -189,9 +187,7 @@ int main() {
   sigaddset(&signals, SIGINT);
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
 
-  auto options = memcachedlock::options_from_environment();
-  options.restart_window = 10s;  // the longest lease in use
-  const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
+  const auto client = memcachedlock::MemcachedClient::from_environment();
   await_restart_guard(client);
 
   std::filesystem::create_directory("documents");

@@ -3,8 +3,10 @@
 
 #include <cstdio>
 #include <functional>
+#include <future>
 #include <memcachedlock/memcachedlock.hpp>
 #include <memcachedlock/testing.hpp>
+#include <memory>
 #include <mutex>
 
 namespace {
@@ -51,6 +53,30 @@ TEST_F(Invoices, ALostRLockIsNoticedThroughASecondOne) {
   const std::lock_guard guard(lock);
   lose_lock();
   EXPECT_FALSE(lock.owns_lock());
+}
+
+/// The code under test, which constructs its own lock.
+void send_own_reminder(const memcachedlock::MemcachedClient& client,
+                       const std::function<void()>& prepare) {
+  memcachedlock::Lock lock(client, "invoices");
+  send_reminder(lock, prepare);
+}
+
+struct LossObserver : memcachedlock::Observer {
+  void on_event(const memcachedlock::Event& event) override {
+    if (event.kind == memcachedlock::EventKind::lost) lost.set_value();
+  }
+  std::promise<void> lost;
+};
+
+TEST_F(Invoices, ALostLockIsNoticedAtItsNextRenewal) {
+  const auto observer = std::make_shared<LossObserver>();
+  const memcachedlock::MemcachedClient observed(server.address(), {.observer = observer});
+  const auto lose_lock = [&] {
+    server.take_away("invoices");
+    observer->lost.get_future().wait();
+  };
+  EXPECT_THROW(send_own_reminder(observed, lose_lock), memcachedlock::LeaseLost);
 }
 
 TEST_F(Invoices, AreSentUnderTheLock) {

@@ -153,14 +153,15 @@ TEST_P(GuardedService, AKilledProcessLeavesNoPartialEdit) {
 }
 
 TEST_P(GuardedService, AProcessSuspendedOverARestartOverwritesNothing) {
-  options.timeout = 3s;  // outlasts the restart pause, so only the strict guard protects the holder
+  options.timeout = 3s;  // outlasts the restart pause, so only the guard protects the holder
+  service::await_restart_guard(client);  // a new client of a loopback server would skip the guard
   const pid_t child = interrupted_process(SIGSTOP);
   int status = 0;
   ASSERT_EQ(waitpid(child, &status, WUNTRACED), child);
   ASSERT_TRUE(WIFSTOPPED(status));
 
   server.restart();
-  const auto documents = instance();
+  const Documents documents(client, directory.path(), options);
   EXPECT_TRUE(append_eventually(documents, "a"));
   EXPECT_TRUE(append_eventually(documents, "b"));
   kill(child, SIGCONT);
