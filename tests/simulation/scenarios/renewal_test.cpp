@@ -119,16 +119,6 @@ TEST_F(Renewal, TakesAFirstLockNoFurtherRoundTrip) {
   EXPECT_GT(round_trips_of_first_lock({.timeout = 1s}), fixed) << "a short lease connects early";
 }
 
-TEST_F(Renewal, ConnectsEarlyIfAConnectCouldUseUpTheLease) {
-  sim::Server server;
-  const mcl::MemcachedClient patient(server.address(), {.connect_timeout = 10s});
-  const auto work = [&] {
-    server.host().drops_syns = true;
-    sim::sleep(14s);
-  };
-  EXPECT_NO_THROW(mcl::with_lock(patient, "key", work, {.timeout = 10s})());
-}
-
 TEST_F(Renewal, ConnectsEarlyToADistantServer) {
   sim::Process([&] {
     sim::this_host().lag = 550ms;

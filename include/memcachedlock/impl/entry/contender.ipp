@@ -72,7 +72,7 @@ bool should_assume_out_of_memory(const RoutedLock& lock, int retries) {
 /// expire before a lease that is granted now.
 bool needs_rewrite(const Record& record, const RoutedLock& lock) {
   const milliseconds needed_item_lifetime =
-      min_item_ttl(*lock, lock->first_lease.length) + confirmation_grace;
+      min_item_ttl(*lock, lock->first_lease) + confirmation_grace;
   const bool expires_soon =
       record.expiry != 0 &&
       record.expiry < lock.server().clock().lease_end_time(needed_item_lifetime);
@@ -143,7 +143,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     }
     entry_.note_admitted(admission.cache_generation);
     // A new client knows the server's latency only from here on.
-    if (spec().options.renew) connect_early_if_slow(routed_lock());
+    if (spec().options.renew) connect_early_if_distant(routed_lock());
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.

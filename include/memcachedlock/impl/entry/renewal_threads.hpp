@@ -11,9 +11,9 @@ namespace memcachedlock::detail {
 /// Starts the threads that a renewal needs. If the lease is too short for its first renewal to
 /// connect, also opens that connection. Throws Unavailable, ServerError.
 void prepare_renewal(const RoutedLock& lock);
-/// Opens that connection if the first renewal might not connect in time, because of the server's
-/// distance or a long `connect_timeout`. A failure is left to that renewal.
-void connect_early_if_slow(const RoutedLock& lock);
+/// Opens that connection if the server is too far away for the first renewal to connect in time. A
+/// failure is left to that renewal.
+void connect_early_if_distant(const RoutedLock& lock);
 /// Starts the threads and opens the connection for a renewal that is due soon. Returns false if
 /// that fails.
 [[nodiscard]] bool can_renew(const RoutedLock& lock);

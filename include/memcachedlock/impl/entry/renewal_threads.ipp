@@ -35,13 +35,10 @@ void prepare_renewal(const RoutedLock& lock) {
   if (is_short_lease(lock.first_lease())) lock.server().open_background_connection(lock->key);
 }
 
-/// The first renewal has two thirds of the lease. That must cover a connect that times out before
-/// an open connection is tried, or 32 round trips for TLS, SASL and the batches of a set.
-void connect_early_if_slow(const RoutedLock& lock) {
-  const auto lease = lock->options.timeout;
-  if (lease < 2 * lock->cluster->options().connect_timeout ||
-      lease < 48 * lock.server().round_trips().last())
-    (void)can_renew(lock);
+/// The first renewal has two thirds of the lease, and gets 32 round trips for TLS, SASL and the
+/// batches of a set.
+void connect_early_if_distant(const RoutedLock& lock) {
+  if (lock->options.timeout < 48 * lock.server().round_trips().last()) (void)can_renew(lock);
 }
 
 bool can_renew(const RoutedLock& lock) {
