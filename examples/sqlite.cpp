@@ -51,7 +51,7 @@ int main() {
   run(database, "INSERT INTO pages VALUES (0)");
 
   const auto client = memcachedlock::MemcachedClient::from_environment();
-  memcachedlock::Lock slow(client, "hits", {.timeout = 100ms});  // a short lease
+  memcachedlock::Lock slow(client, "hits", {.timeout = 100ms, .renew = false});
   slow.lock();
   const memcachedlock::Lease old_lease = slow.lease();
   while (slow.owns_lock()) std::this_thread::sleep_for(10ms);  // this process is paused for long

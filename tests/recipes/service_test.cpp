@@ -169,10 +169,10 @@ TEST_P(GuardedService, AProcessSuspendedOverARestartOverwritesNothing) {
   EXPECT_EQ(documents.read(1), "ab");
 }
 
-TEST_P(GuardedService, ARestartLetsTheHolderFinishAndBlocksNewInstances) {
+TEST_P(GuardedService, ARestartLetsTheHolderFinishAndBlocksLaterEdits) {
   const auto documents = instance_with([&] { server.restart(); });
   EXPECT_EQ(append(documents, "a"), 200);
-  EXPECT_EQ(append(instance(), "b"), 503);
+  EXPECT_EQ(append(documents, "b"), 503);
   EXPECT_EQ(documents.read(1), "a");
 }
 
