@@ -104,7 +104,7 @@ class MEMCACHEDLOCK_EXPORT LockBase {
   /// restart guard blocks the acquisition. After a memcached restart, the call can block for the
   /// restart pause of up to 1.5 s (see RestartGuard). It throws the same exceptions as lock(),
   /// except TimedOut and its subclasses.
-  [[nodiscard]] bool try_lock();
+  [[nodiscard]] bool try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
   /// Tries to acquire the lock within `limit`, and returns whether it succeeded.
   ///
   /// A `limit` of 0 or less means not to wait, and a `limit` of more than a year means to wait
@@ -137,7 +137,7 @@ class MEMCACHEDLOCK_EXPORT LockBase {
     detail::reject_temporary_lock<is_named>();
   }
   /// Like try_lock(), but acquires a shared (read) lock.
-  [[nodiscard]] bool try_lock_shared();
+  [[nodiscard]] bool try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
   /// Like try_lock_for(), but acquires a shared (read) lock.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit,

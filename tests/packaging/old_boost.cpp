@@ -1,5 +1,5 @@
 // For oldest_test.sh: a stackful coroutine of Boost 1.78 can't miss the error of an acquire. It
-// gets no exception if it checks the result, as programs of version 1.1.0 may.
+// gets no exception if it checks the result.
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/spawn.hpp>
 #include <memcachedlock/asio.hpp>

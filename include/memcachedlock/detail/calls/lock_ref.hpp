@@ -24,9 +24,6 @@ class LockRef {
   explicit(false) LockRef(AnyLock&& set) noexcept : set_(&static_cast<LockSet&>(set)) {}
   // NOLINTEND(*-forwarding-reference-overload)
 
-  [[nodiscard]] LockBase& base() const noexcept {
-    return one_ != nullptr ? static_cast<LockBase&>(*one_) : *set_;
-  }
   /// Calls `f` with the BasicLock or the LockSet.
   template <class F>
   decltype(auto) visit(const F& f) const {

@@ -110,9 +110,8 @@ void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
   if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
 
   // Name a server that is in its guard, which the first one of a majority lock need not be.
-  for (std::size_t rank = 0; lock->is_majority() && rank < max_replicas; ++rank) {
+  for (std::size_t rank = 0; lock->is_majority() && rank < max_replicas; ++rank)
     throw_if_blocked_by_restart_guard(RoutedLock(lock->replica(rank, RestartGuard::strict)));
-  }
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "

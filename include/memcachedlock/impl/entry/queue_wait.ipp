@@ -34,8 +34,8 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
   // An early confirmation also sets the END of the wait, so the lease must be long enough for that
   // purpose. This excludes unexposed leases, which need no confirmation anyway.
-  const bool wants_hint = lock_->first_lease.length >= min_initial_entry_lifetime &&
-                          lock_->first_lease.length <= max_hinted_lease;
+  const bool wants_hint =
+      lock_->first_lease >= min_initial_entry_lifetime && lock_->first_lease <= max_hinted_lease;
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_, wants_hint);
   return entry_lifetime_;
 }

@@ -5,7 +5,6 @@
 // from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 #include "single_lease.hpp"
 
-#include <algorithm>
 #include <cassert>
 #include <utility>
 #include <vector>

@@ -36,7 +36,6 @@ LockCore& LockBase::core() const noexcept {
 void LockBase::lock(const std::stop_token& stop) & {
   core().lock(LockCore::AccessMode::as_configured, stop);
 }
-bool LockBase::try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
 bool LockBase::acquire(Limit limit, const std::stop_token& stop) {
   return core().try_lock(LockCore::AccessMode::as_configured, limit, stop);
 }
@@ -44,7 +43,6 @@ bool LockBase::acquire(Limit limit, const std::stop_token& stop) {
 void LockBase::lock_shared(const std::stop_token& stop) & {
   core().lock(LockCore::AccessMode::shared, stop);
 }
-bool LockBase::try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
 bool LockBase::acquire_shared(Limit limit, const std::stop_token& stop) {
   return core().try_lock(LockCore::AccessMode::shared, limit, stop);
 }

@@ -44,8 +44,6 @@ class LockCore {
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
-  /// Releases the holds of all threads.
-  void release_all() noexcept;
   void reserve(std::chrono::milliseconds time);
   void waive_at_least() noexcept;
   [[nodiscard]] bool extend();
@@ -68,6 +66,9 @@ class LockCore {
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
+  /// Releases the holds of all threads.
+  void release_all() noexcept;
+
   enum class OnOverload { throw_error, fail_as_if_contended };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(

@@ -51,8 +51,7 @@ struct LockSpec {
         key(std::move(the_key)),
         options(effective_options(the_options, the_type, *cluster)),
         type(the_type),
-        first_lease{std::min(requested_first_lease.length, options.timeout),
-                    requested_first_lease.is_unexposed},
+        first_lease(std::min(requested_first_lease.length, options.timeout)),
         exposes_lease(!requested_first_lease.is_unexposed),
         is_replica(role == Role::replica),
         server_list_hash(cluster->name_hash()),
@@ -63,7 +62,8 @@ struct LockSpec {
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
     LockOptions shared_options = options;
     shared_options.mode = Mode::shared;
-    return std::make_shared<const LockSpec>(cluster, Key(key), shared_options, type, first_lease);
+    return std::make_shared<const LockSpec>(cluster, Key(key), shared_options, type,
+                                            FirstLease{first_lease, !exposes_lease});
   }
 
   /// Returns whether this is a majority lock as a whole, rather than an ordinary lock or one
@@ -98,9 +98,7 @@ struct LockSpec {
 
   /// Returns whether the lease starts shorter than LockOptions::timeout and is lengthened by
   /// renewals.
-  [[nodiscard]] bool has_growing_lease() const noexcept {
-    return first_lease.length < options.timeout;
-  }
+  [[nodiscard]] bool has_growing_lease() const noexcept { return first_lease < options.timeout; }
   /// Returns whether the library has started the lease short without the application's knowledge.
   [[nodiscard]] bool has_provisional_lease() const noexcept {
     return !exposes_lease && has_growing_lease();
@@ -149,9 +147,9 @@ struct LockSpec {
   const Key key;
   const LockOptions options;  ///< Normalized by effective_options().
   const LockType type;
-  const FirstLease first_lease;  ///< Never longer than `options.timeout`.
-  const bool exposes_lease;      ///< Whether code may rely on the lease (spec/renewal_policy.hpp).
-  const bool is_replica;         ///< Whether this is one replica of a majority lock.
+  const std::chrono::milliseconds first_lease;  ///< Never longer than `options.timeout`.
+  const bool exposes_lease;  ///< Whether code may rely on the lease (spec/renewal_policy.hpp).
+  const bool is_replica;     ///< Whether this is one replica of a majority lock.
   /// The hash of the server list as it was passed to the client. Clients that spell the same list
   /// differently therefore do not share an in-process queue of waiting threads.
   const std::size_t server_list_hash;
@@ -191,7 +189,7 @@ class RoutedLock {
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->has_growing_lease()) return spec_->options.timeout;
     const auto min_lease = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
-    return std::clamp(min_lease, spec_->first_lease.length, spec_->options.timeout);
+    return std::clamp(min_lease, spec_->first_lease, spec_->options.timeout);
   }
 
   /// Returns whether the server's latency is a significant part of the typical hold time, and thus

@@ -105,8 +105,7 @@ milliseconds RenewalPolicy::next_length() const {
   // The manual and tests/model/growth.pml assume this factor.
   constexpr int growth_factor = 2;
   const auto age = std::chrono::ceil<milliseconds>(Clock::now() - acquired_at_);
-  return std::min(length(),
-                  std::max({growth_factor * age, spec_.first_lease.length, current_length()}));
+  return std::min(length(), std::max({growth_factor * age, spec_.first_lease, current_length()}));
 }
 
 // The time at which renewals stop
