@@ -35,8 +35,8 @@ class Modes : public testing::Test {
   static mcl::LockOptions one_of(int slots) {
     return {.owner = mcl::OwnerId::unique(), .slots = slots};
   }
-  [[nodiscard]] mcl::RLock lock(mcl::LockOptions options) const {
-    return {*client, "key", std::move(options)};
+  [[nodiscard]] mcl::RLock lock(const mcl::LockOptions& options) const {
+    return {*client, "key", options};
   }
   [[nodiscard]] std::size_t waiters() const {
     const auto status = mcl::inspect(*client, "key");

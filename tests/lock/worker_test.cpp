@@ -224,8 +224,8 @@ TEST_F(Worker, AForkedChildHasNone) {
 }
 
 TEST_F(Worker, BadOptionsAreRefused) {
-  const auto made = [&](mcl::WorkerOptions options) {
-    const mcl::LockedWorker worker(client, "key", work, std::move(options));
+  const auto made = [&](const mcl::WorkerOptions& options) {
+    const mcl::LockedWorker worker(client, "key", work, options);
   };
   mcl::WorkerOptions options;
   options.margin = -1ms;

@@ -313,8 +313,8 @@ class LockedWorker::State {
   /// `leading`) to the observer.
   class NotifyingLock : public LockSet {
    public:
-    NotifyingLock(const MemcachedClient& client, std::string_view key, LockOptions options)
-        : LockSet(client, {std::string(key)}, std::move(options), LockType::lock) {}
+    NotifyingLock(const MemcachedClient& client, std::string_view key, const LockOptions& options)
+        : LockSet(client, {std::string(key)}, options, LockType::lock) {}
     using LockSet::notify;
   };
 
