@@ -56,6 +56,7 @@ set(misuses
     "worker:the function of a LockedWorker must take"
     "conflict:name the exceptions that mean a conflict"
     "conflict_result:the predicate of a ConflictResult must take"
+    "handling_conflict:would ignore this handling_conflict"
     "future:acquire the lock inside it" "awaitable:acquire the lock inside it"
     "coroutine:acquire the lock inside it" "zlock_body:acquire the lock inside it"
     "task:a task or a deferred operation" "sender:a task or a deferred operation"
