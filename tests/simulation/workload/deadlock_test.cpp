@@ -109,7 +109,10 @@ class Deadlocks {
         --running;
       });
     }
-    for (; running > 0; sim::sleep(200ms)) cancel_waits_for_semaphores();
+    while (running > 0) {
+      cancel_waits_for_semaphores();
+      sim::sleep(200ms);
+    }
   }
 
   Call draw_call(const Caller& self, std::size_t key) {

@@ -43,8 +43,9 @@ class NewClients {
 
     std::deque<sim::Process> processes;
     for (int number = 0; number < 5; ++number) {
-      const Time delay = chance(0.5) ? between(1ms, plan_.restart_window)
-                                     : Time(sim::below(Time(plan_.restart_window + 6s).count()));
+      const auto latest = static_cast<std::uint64_t>(Time(plan_.restart_window + 6s).count());
+      const Time delay =
+          chance(0.5) ? between(1ms, plan_.restart_window) : Time(sim::below(latest));
       processes.emplace_back([this, number, delay] { ask(number, delay); },
                              draw_clock(plan_, sim::Role::client));
     }
