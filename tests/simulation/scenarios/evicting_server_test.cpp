@@ -1,4 +1,5 @@
 // A fail-closed lock refuses a server that has evicted items.
+#include <memcachedlock/with_lockable.hpp>
 #include <mutex>
 
 #include "scenario.hpp"
@@ -110,6 +111,16 @@ TEST_F(EvictingServer, DoesNotCountTowardAQuorum) {
   EXPECT_NO_THROW(call());
   evict(servers[1]);
   EXPECT_TRUE(contains(message_of<mcl::ServerError>(call), "has evicted items"));
+}
+
+TEST_F(EvictingServer, LeavesAMajorityLockBlockedByTheRestartGuardOfAnother) {
+  evict(servers[0]);
+  servers[1].restart();
+  mcl::MajorityLock lock(client, key);
+  const auto the_lock = [&](const std::string&) -> mcl::MajorityLock& { return lock; };
+  const std::string error =
+      message_of<mcl::RestartGuardTimeout>(mcl::with_lockable(the_lock, key, do_nothing, 2s));
+  EXPECT_TRUE(contains(error, servers[1].address()));
 }
 
 }  // namespace

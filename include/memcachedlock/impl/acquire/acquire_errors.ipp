@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <optional>
 #include <string>
 
 #include "../base/text.hpp"
@@ -15,19 +16,21 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether enough of a majority lock's servers could grant it now. A server does not count
-/// if it is known to be unresponsive, or if it must wait for earlier leases to expire after a
-/// restart or flush (the restart guard).
-bool has_usable_quorum(const LockSpec& spec) {
+/// Returns a replica that is in its restart guard, unless enough other servers could grant the
+/// majority lock now. A server that is known to be unresponsive or to evict cannot grant it.
+std::optional<RoutedLock> find_blocking_replica(const LockSpec& spec) {
+  std::optional<RoutedLock> guarded;
   std::size_t usable_servers = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     const RoutedLock replica(spec.replica(rank, RestartGuard::strict));
     Server& server = replica.server();
     const bool is_failing =
         server.breaker().skips(CallerKind::spare) || server.clock_reader().has_evicted();
-    if (restart_guard_left(replica).count() == 0 && !is_failing) ++usable_servers;
+    const bool is_guarded = restart_guard_left(replica).count() > 0;
+    if (is_guarded && !guarded) guarded = replica;
+    if (!is_guarded && !is_failing) ++usable_servers;
   }
-  return usable_servers >= spec.quorum_size();
+  return usable_servers < spec.quorum_size() ? guarded : std::nullopt;
 }
 
 /// Prints the key and scope only if they are unchanged, because `inspect` would otherwise look up a
@@ -106,18 +109,18 @@ WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle) {
 }
 
 void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
-  const auto remaining_ms = restart_guard_left(lock).count();
-  if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
+  const auto guarded = lock->is_majority() ? find_blocking_replica(*lock) : lock;
+  if (!guarded) return;
+  const auto remaining_ms = restart_guard_left(*guarded).count();
+  if (remaining_ms == 0) return;
 
-  // Name a server that is in its guard, which the first one of a majority lock need not be.
-  for (std::size_t rank = 0; lock->is_majority() && rank < max_replicas; ++rank)
-    throw_if_blocked_by_restart_guard(RoutedLock(lock->replica(rank, RestartGuard::strict)));
+  const std::string& server = guarded->server().name();
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
           "lock is granted until earlier leases have expired; the restart guard ends in {} ms{}",
-          lock->key.text(), lock.server().name(), remaining_ms, scope_suffix(lock->options.scope)),
-      lock->key.text(), lock.server().name());
+          lock->key.text(), server, remaining_ms, scope_suffix(lock->options.scope)),
+      lock->key.text(), server);
 }
 
 void throw_timed_out(const RoutedLock& lock) {
