@@ -447,8 +447,8 @@ std::vector<Participant> reserving_holders(const MemcachedClient& client,
     const auto record = detail::parse_record(snapshot.lock);
     if (!record) continue;
     const Labels reserved_here = labels_of_reservations(*record);
-    // This server may have missed a reservation that another replica shows. If it has one of the
-    // same process, it has not, and the entry is another thread's.
+    // This server may have missed a reservation that another replica shows. If it has stored that
+    // process's reservation, an unreserved entry with the same label belongs to another thread.
     const auto has_missed_reservation = [&](const detail::Entry& entry) {
       const std::string label = holder_label(entry);
       if (!entry.belongs_to_majority_lock() || reserved_here.contains(label)) return false;
