@@ -32,6 +32,15 @@ TEST_F(Terminal, BreakShowsTheHolderAndAsks) {
   ASSERT_TRUE(shell.says("status=0"));
 }
 
+TEST_F(Terminal, BreakWarnsThatAReservedJobCanRunAgain) {
+  ASSERT_EQ(run({"run", "job", "--at-least", "1h", "--", "true"}).status, 0);
+  shell.type("$P break job\n");
+  ASSERT_TRUE(shell.says("[y/N]"));
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "lets its job run again", shell.output());
+  EXPECT_PRED_FORMAT2(testing::IsNotSubstring, "Kill the holder", shell.output());
+  shell.type("n\n");
+}
+
 TEST_F(Cli, BreakFreesJustThatHolder) {
   const auto client = patient_client(server.address());
   mcl::Lock lock(client, "job", {.timeout = 1h});

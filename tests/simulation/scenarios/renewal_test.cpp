@@ -127,6 +127,20 @@ TEST_F(Renewal, ConnectsEarlyToADistantServer) {
   }).join();
 }
 
+TEST_F(Renewal, ConnectsEarlyOnlyIfTheLeaseIsShorterThan48RoundTrips) {
+  sim::Process([&] {
+    sim::this_host().lag = 250ms;
+    const mcl::MemcachedClient distant(list);
+    // The first measurement of a new client includes the time to connect.
+    mcl::with_lock(distant, "key", do_nothing, {.renew = false})();
+
+    mcl::with_lock(distant, "key", do_nothing, {.timeout = 13s})();
+    EXPECT_EQ(sim::this_host().most_connections, 1);
+    mcl::with_lock(distant, "key", do_nothing, {.timeout = 11s})();
+    EXPECT_EQ(sim::this_host().most_connections, 2);
+  }).join();
+}
+
 TEST_F(Renewal, CostsAFixedLeaseNoConnectionToADistantServer) {
   sim::Process([&] {
     sim::this_host().lag = 550ms;
