@@ -3,6 +3,7 @@
 
 #include "scenario.hpp"
 #include "support/contains.hpp"
+#include "support/fault_proxy.hpp"
 
 namespace new_client_test {
 namespace {
@@ -59,6 +60,24 @@ TEST_F(NewClient, DoesNotWaitForAnOldFlushAfterAnotherClientsFirstLock) {
   sim::sleep(5min);
   for (int client = 0; client < 2; ++client)
     EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 0s, 50ms));
+}
+
+// memcached -F counts a rejected flush in `cmd_flush`, but leaves `oldest` at 0. With flushes
+// enabled, the same figures can also mean that a flush has run.
+TEST(NewClientAfterACountedFlush, PausesOnlyIfTheServerAllowsFlushes) {
+  for (const std::string enabled : {"no", "yes"}) {
+    const sim::Server server;
+    (void)server.ask("flush_all");
+    FaultProxy proxy(server.port());
+    proxy.follow([&](std::string& request) {
+      if (!request.starts_with("stats settings")) return std::string();
+      request.clear();
+      return "STAT oldest 0\r\nSTAT flush_enabled " + enabled + "\r\nEND\r\n";
+    });
+    const mcl::MemcachedClient client(proxy.address());
+    const sim::Time wait = sim::time_of(mcl::with_lock(client, "key", do_nothing));
+    EXPECT_EQ(wait > 1s, enabled == "yes") << enabled;
+  }
 }
 
 TEST_F(NewClient, WaitsAlthoughAClientWithoutTheGuardHasLocked) {

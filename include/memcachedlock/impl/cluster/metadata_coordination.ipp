@@ -158,10 +158,10 @@ std::optional<milliseconds> MetadataCoordination::update_restart_tracker(
   const ServerMetadata& metadata = *latest_snapshot.metadata->parsed;
   std::optional<milliseconds> lost_lease_duration;
   const auto record_in_tracker = [&] {
-    const std::int64_t last_flush =
+    const std::optional<std::int64_t> last_flush =
         tracker.needs_last_flush_time(metadata)
             ? server.sender().execute(key.text(), &Connection::read_last_flush)
-            : 0;
+            : std::nullopt;
     lost_lease_duration = tracker.observe(metadata, latest_snapshot.metadata->cas.id, lease,
                                           latest_snapshot.incarnation, Clock::now(), last_flush);
   };

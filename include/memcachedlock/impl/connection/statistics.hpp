@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <optional>
 #include <string>
 
 #include "server_clock.hpp"
@@ -17,7 +18,8 @@ using Statistics = std::map<std::string, std::string, std::less<>>;
 /// its clock is unusable.
 void fill_in_from_statistics(ClockReading& reading, const Statistics& stats);
 
-/// Returns the server's uptime in seconds at its last flush, or 0 if `settings` shows no flush.
-[[nodiscard]] std::int64_t last_flush_in(Statistics settings);
+/// Returns the server's uptime in seconds at its last flush, or 0 if it cannot have been flushed.
+/// Returns nothing if `settings` neither dates a flush nor rules one out.
+[[nodiscard]] std::optional<std::int64_t> last_flush_in(Statistics settings);
 
 }  // namespace memcachedlock::detail

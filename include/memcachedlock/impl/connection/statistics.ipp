@@ -2,8 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
-
 #include "../base/text.hpp"
 #include "../net/environment.hpp"
 #include "error_codes.hpp"
@@ -43,12 +41,13 @@ void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   }
 }
 
-std::int64_t last_flush_in(Statistics settings) {
+std::optional<std::int64_t> last_flush_in(Statistics settings) {
   // memcached's setting `oldest` holds the time of the last flush minus 1 s, on a clock that shows
   // the uptime plus 60 s. Subtracting 59 therefore gives the uptime at the flush.
   constexpr std::int64_t uptime_offset = 59;
   const auto oldest = parse_number<std::int64_t>(settings["oldest"]);
-  return std::max(oldest.value_or(0), uptime_offset) - uptime_offset;
+  if (oldest && *oldest > uptime_offset) return *oldest - uptime_offset;
+  return settings["flush_enabled"] == "no" ? std::optional<std::int64_t>(0) : std::nullopt;
 }
 
 }  // namespace memcachedlock::detail
