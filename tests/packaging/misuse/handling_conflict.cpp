@@ -5,11 +5,12 @@ struct Tx {
   void abort() {}
 };
 struct Conflict : std::exception {};
-struct Work : memcachedlock::LockedTransaction<Tx, Conflict> {
-  using LockedTransaction::LockedTransaction;
+// This name hides that of the base class.
+struct LockedTransaction : memcachedlock::LockedTransaction<Tx, Conflict> {
+  using memcachedlock::LockedTransaction<Tx, Conflict>::LockedTransaction;
   static bool handling_conflict() { return true; }
 };
 int main() {
   int database = 0;
-  memcachedlock::run_transaction<Work>(database, [](Work&) {});
+  memcachedlock::run_transaction<LockedTransaction>(database, [](LockedTransaction&) {});
 }
