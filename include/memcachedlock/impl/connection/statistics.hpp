@@ -18,8 +18,8 @@ using Statistics = std::map<std::string, std::string, std::less<>>;
 /// its clock is unusable.
 void fill_in_from_statistics(ClockReading& reading, const Statistics& stats);
 
-/// Returns the server's uptime in seconds at its last flush, or 0 if it cannot have been flushed.
-/// Returns nothing if `settings` neither dates a flush nor rules one out.
+/// Returns the server's uptime in seconds at its last flush, if `settings` dates one. Otherwise
+/// returns 0 if the server rejects flushes, and nothing if it allows them or does not say.
 [[nodiscard]] std::optional<std::int64_t> last_flush_in(Statistics settings);
 
 }  // namespace memcachedlock::detail
