@@ -614,6 +614,21 @@ INSTANTIATE_TEST_SUITE_P(, StalledNode,
                                           testing::Values(0, 100, 350, 450, 600, 1'000, 2'000,
                                                           3'700, 10'000)));
 
+TEST_F(BestEffortProxy, AWaitForAKeyOnADeadNodeHidesNoDeadlock) {
+  const auto proxied = proxy_client();
+  mcl::Lock other(new_client(), "bad");
+  const std::lock_guard held(other);
+  const std::jthread waiter([&](const std::stop_token& stop) {
+    mcl::Lock lock(proxied, "bad", {.timeout = 1s, .on_unavailable = mcl::OnUnavailable::retry});
+    EXPECT_THROW(mcl::with_lock(proxied, "good1", [&] { lock.lock(stop); })(), mcl::Cancelled);
+  });
+  sim::sleep(2s);
+  time_to_fail = 0s;
+
+  const auto inner = mcl::with_zlock<Conflict>(proxied, "good2", [] {}, {.timeout = 5s});
+  EXPECT_TRUE(sim::is_within(sim::time_of(mcl::with_lock(proxied, "good2", inner)), 5s, 6'100ms));
+}
+
 /// The parameter is how long the proxy takes to report the failure.
 class BestEffortNode : public BestEffortProxy,
                        public testing::WithParamInterface<std::chrono::milliseconds> {

@@ -140,6 +140,56 @@ TEST_F(WaitCycle, IsNotAssumedForALockThatWasMovedToItsReleasingThread) {
   EXPECT_NO_THROW(mcl::with_lock(plain, "key", do_nothing)());
 }
 
+TEST_F(WaitCycle, IsNotAssumedForALockThatIsMovedDuringTheWait) {
+  mcl::Lock first(plain, "key");
+  first.lock();
+  const std::jthread releaser([&] {
+    sim::sleep(1s);
+    mcl::Lock moved = std::move(first);
+    sim::sleep(2min);
+    moved.unlock();
+  });
+  EXPECT_NO_THROW(mcl::with_lock(plain, "key", do_nothing)());
+}
+
+TEST_F(WaitCycle, IsNotSeenByOthersInALockThatIsMovedAfterItsEdgeWasWritten) {
+  mcl::Lock first(plain, "a");
+  first.lock();
+  const sim::Process other([&] {
+    const auto own = new_client();
+    mcl::with_lock(own, "b", [&] {
+      sim::sleep(40s);
+      EXPECT_NO_THROW(mcl::with_lock(own, "a", do_nothing, {.timeout = 2s})());
+    })();
+  });
+  const std::jthread releaser([&] {
+    sim::sleep(40s);
+    mcl::Lock moved = std::move(first);
+    sim::sleep(1min);
+    moved.unlock();
+  });
+  sim::sleep(1s);
+  EXPECT_NO_THROW(mcl::with_lock(plain, "b", do_nothing)());
+}
+
+TEST_F(WaitCycle, IsFoundThroughAnyReaderOfAKey) {
+  const auto slow_holder = hold_elsewhere("slow", 2min);
+  const auto read_and_wait_for = [&](const char* key) {
+    const auto own = new_client();
+    mcl::with_lock(own, "read", mcl::with_lock(own, key, do_nothing, {.timeout = 1s}),
+                   {.mode = mcl::Mode::shared})();
+  };
+  mcl::Lock outer(plain, "outer");
+  outer.lock();
+  const sim::Process first_reader([&] { read_and_wait_for("slow"); });
+  sim::sleep(1s);
+  const sim::Process second_reader([&] { read_and_wait_for("outer"); });
+  sim::sleep(5s);
+  const auto write = mcl::with_lock(plain, "read", do_nothing, {.timeout = 1s});
+  EXPECT_LT(sim::time_of([&] { EXPECT_THROW(write(), mcl::WouldDeadlock); }), 1'100ms);
+  outer.unlock();
+}
+
 TEST_F(WaitCycle, WithAWaitTimeoutEndsByThatTimeout) {
   const auto inner = mcl::with_lock(plain, "key", do_nothing, {.max_wait = 2min});
   EXPECT_THROW(mcl::with_lock(plain, "key", inner)(), mcl::TimedOut);

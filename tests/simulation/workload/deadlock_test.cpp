@@ -295,8 +295,7 @@ class Deadlocks {
     return caller.pending != nullptr && keys_[caller.awaited_key()] == Usage::slots;
   }
 
-  /// A thread follows the edge of only one reader of a key, so the time allowed for a cycle starts
-  /// over whenever a wait that it depends on begins or ends.
+  /// The time allowed for a cycle starts over whenever a wait that it depends on begins or ends.
   void check_cycles() {
     for (Caller& caller : callers_) {
       if (caller.pending != nullptr) update_acquired_keys(caller);

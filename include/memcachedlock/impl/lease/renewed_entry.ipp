@@ -209,7 +209,7 @@ Scheduler::Times RenewedEntry::next_renewal_window() const {
 double RenewedEntry::batch_share() const noexcept {
   const bool needs_small_batch = held_entry.may_reclaim.load() || has_thread_sanitizer();
   return std::max(needs_small_batch ? 1.0 / max_locks_per_request : 0.0,
-                  RecordStore::batch_share(held_entry.lock->key));
+                  RecordStore::batch_share(held_entry.lock->key.item()));
 }
 
 /// Lets the scheduler postpone a renewal that would probably finish too late anyway. Under

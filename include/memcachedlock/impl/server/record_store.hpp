@@ -56,9 +56,9 @@ class RecordStore {
               RequestSender& sender, RequestHistory history, ClockReader& clock_reader,
               PerProcess<ProcessWideState>& process_wide_state);
 
-  /// Returns the fraction of one request's capacity that this key uses. Keys fit into one request
+  /// Returns the fraction of one request's capacity that this item uses. Items fit into one request
   /// if their fractions add up to at most 1.
-  [[nodiscard]] static double batch_share(const Key& key) noexcept;
+  [[nodiscard]] static double batch_share(std::string_view item) noexcept;
   /// Whether an acquire or a release may exceed `max_locks_per_request`. A proxy may forward the
   /// keys of a batch one by one, and fails the whole batch if one node is down.
   [[nodiscard]] bool allows_large_batches() const noexcept {
@@ -75,7 +75,7 @@ class RecordStore {
     if (!allows_large_batches()) return max_locks_per_request;
     double largest_share = 1.0 / Connection::max_keys;
     for (const auto& element : elements)
-      largest_share = std::max(largest_share, batch_share(key_of(element)));
+      largest_share = std::max(largest_share, batch_share(key_of(element).item()));
     return static_cast<std::size_t>(1 / largest_share);
   }
 

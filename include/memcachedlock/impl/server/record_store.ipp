@@ -53,9 +53,9 @@ RecordStore::RecordStore(const std::string& name, const ClientOptions& options, 
 
 /// The `gets` command with all keys of a request must fit into a 16 KB TLS record, which is also
 /// the request size limit of some managed services.
-double RecordStore::batch_share(const Key& key) noexcept {
+double RecordStore::batch_share(std::string_view item) noexcept {
   constexpr double max_request_bytes = 15'000;
-  const auto bytes = static_cast<double>(binary_key_overhead + key.item().size());
+  const auto bytes = static_cast<double>(binary_key_overhead + item.size());
   return std::max(bytes / max_request_bytes, 1.0 / (Connection::max_keys - 1));
 }
 

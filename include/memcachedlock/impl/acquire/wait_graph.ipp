@@ -1,0 +1,187 @@
+#include "wait_graph.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "../base/parallel.hpp"
+#include "../entry/lock_item.hpp"
+#include "../wire/marker.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// A wait edge must last until the next check refreshes it, even if that check is late and memcached
+// expires the item up to a second early.
+constexpr std::time_t wait_edge_ttl_seconds = 4;
+
+/// A read or write of one item on the home server of a lock.
+struct ItemRequest {
+  [[nodiscard]] const std::string& item() const { return name; }
+
+  Server* server;
+  std::string name;
+  Connection::Write write = {};  ///< send_in_batches() sets its key.
+  std::optional<Item> result = {};
+};
+
+ItemRequest wait_edge_request(const Cluster& cluster, const Key& lock, std::string_view holder) {
+  return {&cluster.server_of(lock), wait_edge_name(cluster.options().prefix, holder)};
+}
+
+void send_one_batch(Server& server, std::span<ItemRequest* const> batch) try {
+  std::vector<Connection::Write> writes;
+  for (const ItemRequest* const request : batch)
+    writes.emplace_back(request->write).key = request->name;
+  auto snapshots = server.write_and_read_items(writes, batch.front()->name);
+  for (std::size_t index = 0; index < batch.size(); ++index)
+    batch[index]->result = std::move(snapshots[index].lock);
+} catch (const Error&) {
+  // The items count as missing. An acquire notices the failure of its own server by itself.
+}
+
+void send_in_batches(std::span<ItemRequest> requests) {
+  GroupedBy<Server, ItemRequest*> by_server;
+  for (ItemRequest& request : requests) group_of(*request.server, by_server).push_back(&request);
+
+  for (auto& server_and_requests : by_server) {
+    Server& server = *server_and_requests.first;
+    // One key on a failed node behind a proxy would fail its whole batch.
+    const std::size_t batch_size =
+        server.node_failures().is_any_recent()
+            ? 1
+            : server.records().batch_size(
+                  server_and_requests.second, [](auto* request) -> auto& { return *request; });
+    for_each_chunk(server_and_requests.second, batch_size,
+                   [&](std::span<ItemRequest*> batch) { send_one_batch(server, batch); });
+  }
+}
+
+}  // namespace
+
+bool LocalWait::blocks(const HeldLock& lock) const {
+  return !has_ended.load() && lock.lease->is_held() &&
+         lock.lease->self_wait.holder == KeyLease::SelfWait::Holder::acquiring_thread;
+}
+
+/// CAS ids start over when memcached restarts, so a stale id could match by accident. That is
+/// harmless here, because only this process writes these items.
+void update_wait_edges(std::span<LocalWait* const> waits) {
+  std::vector<ItemRequest> requests;
+  std::vector<LocalWait::HeldLock*> locks;
+  for (LocalWait* const wait : waits) {
+    for (LocalWait::HeldLock& lock : wait->held_locks) {
+      const bool is_blocked = wait->blocks(lock);
+      if (!is_blocked && !lock.wait_edge_cas) continue;
+      requests.push_back(wait_edge_request(*wait->wanted_lock->cluster, lock.lease->spec().key,
+                                           lock.lease->acquisition_id()));
+      requests.back().write = {.key = {},
+                               .command = !is_blocked          ? Command::remove
+                                          : lock.wait_edge_cas ? Command::cas
+                                                               : Command::add,
+                               .value = WaitEdge{wait->wanted_lock->key.item()}.encode(),
+                               .expiry = wait_edge_ttl_seconds,
+                               .cas = lock.wait_edge_cas.value_or(Cas{})};
+      locks.push_back(&lock);
+    }
+  }
+
+  send_in_batches(requests);
+  for (std::size_t index = 0; index < locks.size(); ++index) {
+    const std::optional<Item>& edge = requests[index].result;
+    locks[index]->wait_edge_cas = edge ? std::optional(edge->cas) : std::nullopt;
+  }
+}
+
+WaitGraph::WaitGraph(const Cluster& cluster, std::span<LocalWait* const> local_waits)
+    : cluster_(cluster) {
+  for (const LocalWait* const wait : local_waits) {
+    for (const LocalWait::HeldLock& lock : wait->held_locks)
+      local_holders_[lock.lease->acquisition_id()] = {wait, &lock};
+  }
+}
+
+const WaitGraph::Node& WaitGraph::add(const Key& lock) {
+  const auto [position, is_new] = nodes_.try_emplace(lock.item(), Node{lock});
+  if (is_new) unread_nodes_.push_back(&position->second);
+  return position->second;
+}
+
+bool WaitGraph::read_next_locks() {
+  const std::vector<Node*> nodes = std::exchange(unread_nodes_, {});
+  std::vector<ItemRequest> records;
+  for (const Node* const node : nodes)
+    records.push_back({&cluster_.server_of(node->lock), node->lock.item()});
+  send_in_batches(records);
+
+  std::vector<ItemRequest> edges;
+  std::vector<std::pair<Node*, std::string>> other_holders;
+  for (std::size_t index = 0; index < nodes.size(); ++index) {
+    Node& node = *nodes[index];
+    const auto record = parse_record(records[index].result);
+    if (!record) continue;
+    for (const Entry& entry : std::span(record->entries).first(record->holders())) {
+      const std::string& holder = entry.acquisition_id;
+      node.is_semaphore = entry.capacity != exclusive && entry.capacity != unlimited;
+      const auto local_holder = local_holders_.find(holder);
+      if (local_holder == local_holders_.end()) {
+        edges.push_back(wait_edge_request(cluster_, node.lock, holder));
+        other_holders.emplace_back(&node, holder);
+      } else if (const auto [wait, lock] = local_holder->second; wait->blocks(*lock)) {
+        node.edges.push_back({holder, &node, &add(wait->wanted_lock->key), wait});
+      }
+    }
+  }
+
+  send_in_batches(edges);
+  for (std::size_t index = 0; index < edges.size(); ++index) {
+    const auto& [node, holder] = other_holders[index];
+    const auto edge =
+        edges[index].result ? WaitEdge::parse(edges[index].result->value) : std::nullopt;
+    if (const auto awaited =
+            edge ? key_from_item(cluster_.options().prefix, edge->item) : std::nullopt)
+      node->edges.push_back({holder, node, &add(*awaited), nullptr});
+  }
+  return !nodes.empty();
+}
+
+WaitGraph::Cycle WaitGraph::take_cycle(const LocalWait& wait) {
+  const LockSpec& wanted_lock = *wait.wanted_lock;
+  const Node* const start = &nodes_.at(wanted_lock.key.item());
+  std::vector<const Node*> queue{start};
+  std::unordered_map<const Node*, const Edge*> reached_by{{start, nullptr}};
+  for (std::size_t index = 0; index < queue.size(); ++index) {
+    const Node* const node = queue[index];
+    // Any holder of a semaphore can free a slot, so no particular one blocks the waiter.
+    const bool needs_all_slots = node == start && wanted_lock.capacity == exclusive;
+    if (node->is_semaphore && !needs_all_slots) continue;
+
+    for (const Edge& edge : node->edges) {
+      if (edge.local_wait == &wait) {
+        // If the thread waits for a lock that it has acquired itself, even a fail-open lock allows
+        // a whole lease for another thread to release that lock.
+        if (node == start && Clock::now() < wait.started_at + wanted_lock.options.timeout)
+          return {};
+        Cycle cycle;
+        for (const Edge* step = &edge; step != nullptr; step = reached_by[step->from])
+          cycle.push_back(step);
+        std::ranges::reverse(cycle);
+        victims_.insert(&wait);
+        return cycle;
+      }
+      if (!victims_.contains(edge.local_wait) && reached_by.emplace(edge.awaited, &edge).second)
+        queue.push_back(edge.awaited);
+    }
+  }
+  return {};
+}
+
+bool WaitGraph::contains(const Cycle& cycle) const {
+  return std::ranges::all_of(cycle, [this](const Edge* step) {
+    return std::ranges::any_of(nodes_.at(step->from->lock.item()).edges, [&](const Edge& edge) {
+      return edge.holder == step->holder && edge.awaited->lock.item() == step->awaited->lock.item();
+    });
+  });
+}
+
+}  // namespace memcachedlock::detail

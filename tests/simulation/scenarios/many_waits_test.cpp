@@ -1,0 +1,143 @@
+// Deadlock detection with many waiting threads, many held keys and long cycles, at a distant
+// server.
+#include <cstdint>
+#include <deque>
+#include <mutex>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "scenario.hpp"
+
+namespace many_waits_test {
+namespace {
+
+class ManyWaits : public testing::Test {
+ protected:
+  ManyWaits() { server.host().lag = round_trip; }
+
+  /// Holds `outer` while it waits for `inner`, once `is_ready` is set.
+  void nest(const mcl::MemcachedClient& own, const std::string& outer, const std::string& inner) {
+    mcl::Lock first(own, outer, options);
+    mcl::Lock second(own, inner, options);
+    const std::lock_guard held(first);
+    ++holders;
+    while (!is_ready) sim::sleep(500ms);
+    try {
+      const std::lock_guard inner_held(second);
+      ++served;
+    } catch (const mcl::WouldDeadlock&) {
+      ++deadlocks;
+    }
+  }
+  void begin_waits(int count) {
+    sim::await([&] { return holders == count; });
+    is_ready = true;
+  }
+  static std::string key(int number) { return std::to_string(number); }
+
+  static constexpr sim::Time round_trip = 20ms;
+  const mcl::LockOptions options{.timeout = 6s};
+  sim::Server server;
+  const mcl::MemcachedClient client{server.address()};
+  bool is_ready = false;
+  int holders = 0;
+  int served = 0;
+  int deadlocks = 0;
+};
+
+TEST_F(ManyWaits, DelayNeitherTheirQueueNorOtherLocks) {
+  constexpr int count = 300;
+  mcl::Lock job(client, "hot", options);
+  job.lock();
+  std::deque<std::jthread> threads;
+  for (int number = 0; number < count; ++number)
+    threads.emplace_back([&, number] { nest(client, key(number), "hot"); });
+  begin_waits(count);
+  sim::sleep(10s);
+
+  const auto unrelated = mcl::with_lock(
+      client, "unrelated", [] {}, options);
+  for (int calls = 0; calls < 50; ++calls) EXPECT_LT(sim::time_of(unrelated), 4 * round_trip);
+  job.unlock();
+  EXPECT_LT(sim::time_of([&] { threads.clear(); }), count * round_trip * 5 / 4);
+  EXPECT_EQ(served, count);
+}
+
+TEST_F(ManyWaits, DoNotHideACycle) {
+  constexpr int count = 300;
+  std::deque<std::jthread> threads;
+  threads.emplace_back([&] { nest(client, "hot", key(count / 2)); });
+  for (int number = 0; number < count; ++number)
+    threads.emplace_back([&, number] { nest(client, key(number), "hot"); });
+  begin_waits(count + 1);
+  const auto await_error = [&] { sim::await([&] { return deadlocks > 0; }); };
+  EXPECT_TRUE(sim::is_within(sim::time_of(await_error), 6s, 7'500ms));
+  threads.clear();
+  EXPECT_EQ(deadlocks, 1);
+}
+
+TEST_F(ManyWaits, InACycleOfThreadsEndWithOneError) {
+  constexpr int count = 200;
+  std::deque<std::jthread> threads;
+  for (int number = 0; number < count; ++number)
+    threads.emplace_back([&, number] { nest(client, key(number), key((number + 1) % count)); });
+  begin_waits(count);
+  threads.clear();
+  EXPECT_EQ(deadlocks, 1);
+}
+
+TEST_F(ManyWaits, InACycleOfProcessesEndAlthoughItTakesLongerToReadThanAnEdgeLasts) {
+  constexpr int count = 70;
+  server.host().lag = 100ms;
+  std::deque<sim::Process> processes;
+  for (int number = 0; number < count; ++number) {
+    processes.emplace_back([&, number] {
+      nest(mcl::MemcachedClient(server.address()), key(number), key((number + 1) % count));
+    });
+  }
+  begin_waits(count);
+  sim::sleep(30s);
+  EXPECT_GE(deadlocks, 1);
+}
+
+TEST_F(ManyWaits, DoNotDelayTheGrantOfAThreadThatHoldsManyKeys) {
+  sim::Time released_at = sim::never;
+  const sim::Process holder([&] {
+    mcl::with_lock(mcl::MemcachedClient(server.address()), "hot", [&] {
+      sim::sleep(15s);
+      released_at = sim::now();
+    })();
+  });
+  std::vector<std::string> keys;
+  for (int number = 0; number < 1'000; ++number) keys.push_back(key(number));
+  mcl::LockSet set(client, keys);
+  const std::lock_guard held(set);
+  mcl::with_lock(
+      client, "hot", [&] { EXPECT_LT(sim::now() - released_at, 3 * round_trip); }, options)();
+}
+
+TEST_F(ManyWaits, AreCheckedTogether) {
+  constexpr int count = 100;
+  mcl::Lock job(client, "hot", options);
+  job.lock();
+  is_ready = true;
+  std::deque<std::jthread> threads;
+  for (int number = 0; number < count; ++number) {
+    threads.emplace_back([&, number] { nest(client, key(number), "hot"); });
+    sim::sleep(10ms);
+  }
+  sim::sleep(10s);
+
+  std::set<std::int64_t> busy_milliseconds;
+  server.after_command = [&](std::string_view /*command*/, std::string_view item) {
+    if (item.find("^waits^") != std::string_view::npos) busy_milliseconds.insert(sim::now() / 1ms);
+  };
+  sim::sleep(10s);
+  server.after_command = nullptr;
+  EXPECT_LE(busy_milliseconds.size(), 40U);
+  job.unlock();
+}
+
+}  // namespace
+}  // namespace many_waits_test
