@@ -181,6 +181,34 @@ TEST_F(Renewal, OfManyLocksStartsFewThreadsAfterARestart) {
   EXPECT_TRUE(std::ranges::all_of(locks, &mcl::Lock::owns_lock));
 }
 
+TEST_F(Renewal, OfAShortLeaseOvertakesABacklogOfLongLeases) {
+  const sim::Server server;
+  server.host().lag = 20ms;
+  mcl::Lock brief(mcl::MemcachedClient(server.address()), "brief", {.timeout = 2s});
+  const std::lock_guard held(brief);
+  std::deque<mcl::Lock> others;
+  {
+    std::deque<std::jthread> threads;
+    for (int number = 0; number < 100; ++number) {
+      auto& lock =
+          others.emplace_back(mcl::MemcachedClient(server.address()), std::to_string(number));
+      threads.emplace_back([&lock] { lock.lock(); });
+    }
+  }
+  sim::sleep(40s);
+  EXPECT_TRUE(brief.owns_lock());
+  EXPECT_TRUE(std::ranges::all_of(
+      others, [](mcl::Lock& lock) { return lock.release() == mcl::Release::released; }));
+}
+
+TEST_F(Renewal, OfAGrowingLeaseContinuesDuringInnerHoldsWithAMaxHold) {
+  const auto inner = mcl::with_rlock(client, "key", [] { sim::sleep(190ms); },
+                                     {.timeout = 200ms, .max_hold = 200ms});
+  mcl::ZLock<Conflict> outer(client, "key", {.timeout = 30s, .first_lease = 1s});
+  const std::lock_guard held(outer);
+  for (int calls = 0; calls < 100; ++calls) ASSERT_NO_THROW(inner());
+}
+
 /// The parameter is LockOptions::majority.
 class NestedRenewal : public ThreeServers, public testing::WithParamInterface<bool> {
  protected:
@@ -235,7 +263,8 @@ TEST_P(NestedRenewal, StopsAtTheMaxHoldOfAnInnerHold) {
   const std::lock_guard held(outer);
   work_for_two_minutes();
   const std::string error = message_of<mcl::LeaseLost>(mcl::with_rlock(
-      client, "key", [&] { EXPECT_TRUE(sim::is_within(time_until_loss(outer), 9'500ms, 10s)); },
+      client, "key",
+      [&] { EXPECT_TRUE(sim::is_within(time_until_loss(outer), 9'999ms, 10'002ms)); },
       {.timeout = 3s, .max_hold = 10s, .majority = GetParam()}));
   EXPECT_TRUE(contains(error, "max_hold"));
 }
@@ -248,12 +277,57 @@ TEST_P(NestedRenewal, StopsAtTheMaxHoldOfTheOuterHold) {
   EXPECT_TRUE(sim::is_within(time_until_loss(inner), 9'500ms, 10s));
 }
 
+TEST_P(NestedRenewal, ReportsAnExceededInnerMaxHoldOnTimeAndFreesTheKeyWithinALease) {
+  auto outer = renewed();
+  auto inner = renewed(10s);
+  const std::lock_guard outer_held(outer);
+  const std::stop_token lost = outer.lost();
+  const std::lock_guard inner_held(inner);
+  const auto await_stop = [&] { sim::await([&] { return lost.stop_requested(); }); };
+  EXPECT_TRUE(sim::is_within(sim::time_of(await_stop), 9'990ms, 10'010ms));
+  EXPECT_TRUE(mcl::Lock(new_client(), "key", {.majority = GetParam()}).try_lock_for(7s));
+}
+
+TEST_P(NestedRenewal, OutlastsAnInnerMaxHoldThatIsShorterThanTheLease) {
+  auto outer = renewed();
+  const std::lock_guard held(outer);
+  const auto overrun = [] { sim::sleep(2'900ms); };
+  EXPECT_NO_THROW(mcl::with_rlock(client, "key", overrun,
+                                  {.timeout = 1s, .max_hold = 1s, .majority = GetParam()})());
+}
+
+TEST_P(NestedRenewal, ContinuesThroughBackToBackInnerHoldsWithAMaxHold) {
+  mcl::RLock outer(client, "key", {.majority = GetParam()});
+  const std::lock_guard held(outer);
+  const auto inner = mcl::with_rlock(client, "key", [] { sim::sleep(100ms); },
+                                     {.timeout = 1s, .max_hold = 1s, .majority = GetParam()});
+  for (int calls = 0; calls < 1'000; ++calls) {
+    ASSERT_NO_THROW(inner());
+    ASSERT_GT(outer.lease().remaining(), 19s);
+  }
+}
+
+TEST_P(NestedRenewal, CountsTheMaxHoldOfASetFromTheEndOfItsWait) {
+  const auto both_keys = [] { return std::vector<std::string>{"key", "other"}; };
+  for (const bool is_renewed : {false, true}) {
+    auto outer = is_renewed ? renewed() : fixed();
+    const auto holder = hold_elsewhere("other", 20s, GetParam());
+    const std::lock_guard held(outer);
+    const auto hang = [&] {
+      EXPECT_TRUE(sim::is_within(time_until_loss(outer), 4'500ms, 5'002ms));
+    };
+    EXPECT_THROW(mcl::with_rlock(client, both_keys, hang,
+                                 {.timeout = 3s, .max_hold = 5s, .majority = GetParam()})(),
+                 mcl::LeaseLost);
+  }
+}
+
 TEST_P(NestedRenewal, ResumesWhenAHoldEndsShortlyBeforeItsMaxHold) {
   auto outer = renewed();
   auto inner = renewed(10s);
   const std::lock_guard held(outer);
   inner.lock();
-  sim::sleep(9s);
+  sim::sleep(9'990ms);
   inner.unlock();
   work_for_two_minutes();
   EXPECT_TRUE(outer.owns_lock());

@@ -1,9 +1,11 @@
 // One thread begins and ends random nested holds of a key, which differ in `renew` and `max_hold`,
 // while another process waits. The lease lasts as long as the active holds ask for, and no longer.
+// An inner hold may be a set that has to wait, or a series of short calls.
 #include <algorithm>
 #include <deque>
 #include <list>
 #include <string>
+#include <vector>
 
 #include "scenario.hpp"
 #include "workload/store.hpp"
@@ -34,6 +36,7 @@ class NestedHolds {
   struct Hold {
     mcl::RLock lock;
     Time renews_until;  ///< 0 without `renew`, and `never` without `max_hold`.
+    bool is_inner;      ///< An earlier hold was renewing the lease when this one began.
   };
 
   static constexpr Time round_trips = 20ms;
@@ -62,13 +65,15 @@ class NestedHolds {
       } else {
         holds_.erase(std::next(holds_.begin(), static_cast<long>(sim::below(holds_.size()))));
       }
+      if (renewal_limit() == sim::never && chance(0.3)) make_short_calls(client);
+      if (renewal_limit() == sim::never && chance(0.2)) wait_for_a_set(client);
       watch_for(between(lease_ / 50, 3 * lease_));
       if (promised_ - now() < margin_) break;
     }
 
     if (renewal_limit() != sim::never) {
       // A waiter that cannot time the lease waits for its END, which is up to 4.1 s later.
-      watch_for(std::max({renewal_limit(), allowed_, now()}) - now() + 5s);
+      watch_for(std::max({renewal_limit(lease_), allowed_, now()}) - now() + 5s);
       if (!has_rival_held_) sim::fail("the key stays locked although no hold asks for that");
       sim::count("renewal: leases that expired");
     }
@@ -81,7 +86,8 @@ class NestedHolds {
     if (options.renew && chance(0.5))
       options.max_hold = std::chrono::ceil<milliseconds>(between(lease_, 4 * lease_));
     sim::note("begins a hold: renew {}, max_hold {} ms", options.renew, options.max_hold.count());
-    Hold& hold = holds_.emplace_back(Hold{mcl::RLock(client, "key", options), Time(0)});
+    Hold& hold = holds_.emplace_back(
+        Hold{mcl::RLock(client, "key", options), Time(0), renewal_limit() > 0s});
     hold.lock.lock();
     if (options.renew)
       hold.renews_until = options.max_hold > 0s ? now() + options.max_hold : sim::never;
@@ -89,12 +95,47 @@ class NestedHolds {
     if (is_in_zlock_ || holds_.size() == 1) allowed_ = now() + lease_;
   }
 
-  /// Returns the time until which the active holds ask for renewal, or 0.
-  [[nodiscard]] Time renewal_limit() const {
+  /// Makes back-to-back calls that each stay within their `max_hold`, however narrowly.
+  void make_short_calls(const mcl::MemcachedClient& client) {
+    const auto max_hold = std::chrono::ceil<milliseconds>(between(100ms, 2 * lease_));
+    const mcl::LockOptions options{
+        .timeout = std::min(max_hold, lease_), .max_hold = max_hold, .majority = is_majority_};
+    const Time work = one_of<Time>({max_hold / 10, max_hold - 2ms});
+    sim::note("makes calls of {:.6f} s with max_hold {} ms", in_seconds(work), max_hold.count());
+    for (const Time end = now() + 3 * lease_; now() < end;)
+      mcl::with_rlock(
+          client, "key", [&] { watch_for(work); }, options)();
+    sim::count("renewal: series of inner calls");
+  }
+
+  /// Waits for the second key of a set for longer than the set's `max_hold`.
+  void wait_for_a_set(const mcl::MemcachedClient& client) {
+    const mcl::LockOptions options{.timeout = lease_, .majority = is_majority_};
+    bool is_held = false;
+    const sim::Process holder([&] {
+      mcl::with_lock(
+          make_client(), "other", [&] { is_held = true, sim::sleep(2 * lease_); }, options)();
+    });
+    sim::await([&] { return is_held; });
+    mcl::with_rlock(
+        client,
+        [] {
+          return std::vector<std::string>{"key", "other"};
+        },
+        [&] { watch_for(lease_ / 2); },
+        {.timeout = lease_, .max_hold = lease_, .majority = is_majority_})();
+    sim::count("renewal: inner sets that waited");
+  }
+
+  /// Returns the time until which the active holds ask for renewal, or 0. `inner_extra` is added to
+  /// the limit of each inner hold.
+  [[nodiscard]] Time renewal_limit(Time inner_extra = 0s) const {
     Time limit{};
     for (const Hold& hold : holds_) {
-      if (hold.renews_until > 0s)
-        limit = limit > 0s ? std::min(limit, hold.renews_until) : hold.renews_until;
+      if (hold.renews_until == 0s) continue;
+      const bool has_extra = hold.is_inner && hold.renews_until != sim::never;
+      const Time end = hold.renews_until + (has_extra ? inner_extra : 0s);
+      limit = limit > 0s ? std::min(limit, end) : end;
     }
     return limit;
   }
@@ -105,12 +146,17 @@ class NestedHolds {
     const Time end = now() + length;
     while (now() < end) {
       sim::sleep(std::min<Time>(lease_ / 10, end - now()));
-      allowed_ = std::max(allowed_, std::min(now() + lease_, limit));
+      // An inner limit does not shorten the last renewal, but the lease is lost at that limit.
+      allowed_ = std::max(allowed_, std::min(now() + lease_, renewal_limit(lease_)));
       if (holds_.empty()) continue;
 
+      Time latest = allowed_;
+      for (const Hold& hold : holds_) {
+        if (hold.is_inner && hold.renews_until > 0s) latest = std::min(latest, hold.renews_until);
+      }
       const Time remaining = holds_.front().lock.lease().remaining();
-      if (remaining > 0s && now() + remaining > allowed_ + round_trips)
-        sim::fail("the lease lasts {:.6f} s too long", in_seconds(now() + remaining - allowed_));
+      if (remaining > 0s && now() + remaining > latest + round_trips)
+        sim::fail("the lease lasts {:.6f} s too long", in_seconds(now() + remaining - latest));
       if (remaining == 0s && now() < std::max(promised_, limit) - margin_)
         sim::fail("the lease has ended although a hold asks for it");
       if (remaining > 0s) promised_ = now() + remaining - 1ms;

@@ -144,6 +144,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Starts background renewal if the `options` of a reentrant acquire ask for it. Returns the
   /// request, which the hold must pass to withdraw_renewal_request() when it ends.
   [[nodiscard]] std::optional<RenewalRequest> renew_if_requested(const LockOptions& options);
+  /// Limits a request from renew_if_requested() to `max_hold` from now on.
+  void start_max_hold(RenewalRequest& request, std::chrono::milliseconds max_hold);
   /// Ends the effect of one hold's LockOptions::renew and `max_hold`.
   void withdraw_renewal_request(RenewalRequest request) noexcept;
   /// Starts each LockOptions::max_hold period over from now, and resumes background renewal if it
@@ -234,6 +236,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   };
 
   [[nodiscard]] Clock::duration time_left() const;
+  [[nodiscard]] Clock::time_point inner_deadline() const noexcept {
+    return renewal_policy_.requests().inner_deadline();
+  }
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
 
   const RoutedLock lock_;

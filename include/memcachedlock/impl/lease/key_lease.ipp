@@ -53,7 +53,7 @@ Clock::time_point KeyLease::held_until() const {
 Clock::duration KeyLease::time_left() const {
   if (state() != State::held || is_inherited()) return {};
   const auto now = Clock::now();
-  const auto until = held_until();
+  const auto until = std::min(held_until(), inner_deadline());
   if (now < until) return until - now;
   mark_lost();
   return {};
@@ -70,7 +70,7 @@ FencingToken KeyLease::token_of(std::string_view key) const {
 
 std::stop_token KeyLease::lost() {
   if (is_inherited()) return stopped_token();
-  if (const auto now = Clock::now(); now >= loss_deadline()) mark_lost();
+  if (is_nearly_expired() || !is_held()) mark_lost();
   if (state() == State::lost) announce_loss();
   try {
     start_watchdog();
@@ -128,6 +128,7 @@ void KeyLease::warn_of_unlocked_reentry() noexcept {
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
+  if (now >= inner_deadline()) return true;
   return renewal_policy_.has_auto_renewal() &&
          now + lease_loss_margin(renewal_policy_.current_length()) >= renewal_policy_.limit();
 }
@@ -180,10 +181,25 @@ void KeyLease::limit_renewal(Clock::time_point limit) noexcept {
 std::optional<RenewalRequest> KeyLease::renew_if_requested(const LockOptions& options) {
   if (!options.renew) return std::nullopt;
   assert(!renewal_policy_.is_provisional());
-  const RenewalRequest request{Clock::now(), options.max_hold};
+  const bool is_inner = renewal_policy_.has_auto_renewal() || renewal_policy_.is_growing();
+  const RenewalRequest request{.since = {}, .max_hold = {}, .is_inner = is_inner};
   renewal_policy_.requests().add(request);
   try_to_start_renewal();
   return request;
+}
+
+void KeyLease::start_max_hold(RenewalRequest& request, milliseconds max_hold) {
+  if (max_hold.count() == 0) return;
+  const RenewalRequest limited{Clock::now(), max_hold, request.is_inner};
+  renewal_policy_.requests().add(limited);
+  withdraw_renewal_request(std::exchange(request, limited));
+  if (inner_deadline() == Clock::time_point::max()) return;
+  try {
+    Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
+                                        Scheduler::Times::at(inner_deadline()));
+  } catch (const std::exception&) {
+    // Without a watchdog thread, the next call on the lease reports the loss.
+  }
 }
 
 void KeyLease::withdraw_renewal_request(RenewalRequest request) noexcept {
@@ -262,10 +278,13 @@ std::optional<Clock::time_point> KeyLease::on_watchdog_check() {
 }
 
 std::optional<Scheduler::Times> KeyLease::Watchdog::run(milliseconds /*limit*/) {
-  if (const auto now = Clock::now(); now >= lease_.loss_deadline()) lease_.mark_lost();
+  if (lease_.is_nearly_expired() || !lease_.is_held()) lease_.mark_lost();
   const auto next_check = lease_.on_watchdog_check();
   lease_.announce_if_lost();
-  return next_check ? std::optional(Scheduler::Times::at(*next_check)) : std::nullopt;
+  if (!next_check) return std::nullopt;
+  const bool is_held = lease_.state() == State::held;
+  return Scheduler::Times::at(is_held ? std::min(*next_check, lease_.inner_deadline())
+                                      : *next_check);
 }
 
 }  // namespace memcachedlock::detail

@@ -206,6 +206,9 @@ std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
     return next_watchdog_check();
   }
   cancel_repairs();
+  for (const auto& replica : replicas()) {
+    if (replica) replica->entries().stop_renewal();
+  }
   // The lease is lost, but keep the key locked at the remaining servers until the latest expiry
   // that valid_until() has reported, because the holder may still be working until then.
   Replicas remaining_replicas;

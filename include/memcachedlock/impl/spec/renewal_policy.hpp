@@ -101,6 +101,7 @@ class RenewalPolicy {
 
   /// Returns the requests of the holds with LockOptions::renew. Add one only if !is_provisional().
   [[nodiscard]] RenewalRequests& requests() noexcept { return requests_; }
+  [[nodiscard]] const RenewalRequests& requests() const noexcept { return requests_; }
   /// Returns the request of the hold that acquired the lease, which the constructor has added.
   [[nodiscard]] std::optional<RenewalRequest> first_request() const noexcept {
     if (!spec_.options.renew) return std::nullopt;
@@ -138,7 +139,7 @@ class RenewalPolicy {
   std::atomic<std::chrono::milliseconds> full_length_;
   std::atomic<std::chrono::milliseconds> current_length_;
   std::atomic<Clock::time_point> growth_limit_;  // Applies while there are no requests.
-  RenewalRequests requests_;
+  RenewalRequests requests_{full_length_};
 };
 
 }  // namespace memcachedlock::detail

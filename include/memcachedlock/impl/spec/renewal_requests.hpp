@@ -1,5 +1,5 @@
 // Tracks which holds of a lease ask for background renewal, and for how long (PROTOCOL.md, "Rules
-// of leases").
+// of renewal").
 #pragma once
 
 #include <atomic>
@@ -16,17 +16,26 @@ namespace memcachedlock::detail {
 struct RenewalRequest {
   Clock::time_point since;
   std::chrono::milliseconds max_hold;  ///< Zero means no limit.
+  bool is_inner = false;               ///< An enclosing hold already needed renewals.
 
   bool operator==(const RenewalRequest&) const = default;
 };
 
-/// The requests of a lease's active holds. The lease is renewed while there is a request, but not
-/// beyond the first `max_hold` to end. Thread safe.
+/// The requests of a lease's active holds. The lease is renewed while there is a request. The
+/// `max_hold` of the outermost request limits the renewals. That of an inner request does not,
+/// because the enclosing hold needs a whole lease if the inner one ends in time. Thread safe.
 class RenewalRequests {
  public:
+  /// Keeps a reference to the lease duration.
+  explicit RenewalRequests(const std::atomic<std::chrono::milliseconds>& lease_length)
+      : lease_length_(lease_length) {}
+
   [[nodiscard]] bool is_empty() const noexcept { return is_empty_.load(); }
   /// Returns the time beyond which the lease must not be renewed, or time_point::max().
   [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
+  /// Returns when an inner hold that is still active forfeits the lease, or time_point::max(). It
+  /// gets at least one lease duration, because a lease that was granted is never shortened.
+  [[nodiscard]] Clock::time_point inner_deadline() const noexcept { return inner_deadline_.load(); }
 
   /// Allocates memory only for a request with a `max_hold`.
   void add(RenewalRequest request);
@@ -42,6 +51,7 @@ class RenewalRequests {
  private:
   void publish() noexcept MCL_REQUIRES(mutex_);
 
+  const std::atomic<std::chrono::milliseconds>& lease_length_;
   mutable Mutex mutex_;
   std::size_t unlimited_count_ MCL_GUARDED_BY(mutex_) = 0;
   std::vector<RenewalRequest> limited_ MCL_GUARDED_BY(mutex_);
@@ -50,6 +60,7 @@ class RenewalRequests {
   // These summarize the members above for readers that do not lock the mutex.
   std::atomic<bool> is_empty_{true};
   std::atomic<Clock::time_point> limit_{Clock::time_point::max()};
+  std::atomic<Clock::time_point> inner_deadline_{Clock::time_point::max()};
 };
 
 }  // namespace memcachedlock::detail

@@ -52,12 +52,16 @@ void RenewalRequests::follow(const RenewalRequests& whole_lock) noexcept {
 
 void RenewalRequests::publish() noexcept {
   Clock::time_point limit = lowered_limit_;
+  Clock::time_point inner_deadline = Clock::time_point::max();
   for (const RenewalRequest& request : limited_) {
-    if (const auto max_hold = wait_limit(request.max_hold))
-      limit =
-          std::min<Clock::time_point>(limit, std::max(request.since, restarted_at_) + *max_hold);
+    const auto max_hold = wait_limit(
+        request.is_inner ? std::max(request.max_hold, lease_length_.load()) : request.max_hold);
+    if (!max_hold) continue;
+    Clock::time_point& end = request.is_inner ? inner_deadline : limit;
+    end = std::min<Clock::time_point>(end, std::max(request.since, restarted_at_) + *max_hold);
   }
   limit_.store(limit);
+  inner_deadline_.store(inner_deadline);
   is_empty_.store(unlimited_count_ == 0 && limited_.empty());
 }
 
