@@ -68,7 +68,7 @@ set(misuses
 if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)  # clang says it in two errors and a note
   list(APPEND misuses "arguments:the_wrapped_callable_does_not_take_these_arguments"
     "no_object:a_member_function_needs_its_object" "max_attempts:options_of_a_ZLock_need_with_zlock"
-    "overloaded:overloaded.function")
+    "overloaded:overloaded.function" "braces_with_interval:deleted.function")
 endif()
 foreach(misuse IN LISTS misuses)
   string(REGEX MATCH "^([^:]*):(.*)$" ignored ${misuse})
