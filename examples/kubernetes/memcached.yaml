@@ -26,7 +26,7 @@ spec:
       containers:
         - name: memcached
           image: memcached:1.6
-          args: ["-M", "-F", "-m", "64", "-c", "4096", "-o", "idle_timeout=600,slab_automove=0"]  # for up to 250 processes
+          args: ["-M", "-F", "-m", "64", "-c", "4096", "-o", "idle_timeout=600,slab_automove=0"]  # for up to 250 processes and 50,000 locks
           readinessProbe:  # Updates and drains wait until the server counts toward the quorum again.
             # With TLS, each probe increments memcached's `ssl_handshake_errors`.
             tcpSocket: {port: 11211}
