@@ -14,6 +14,7 @@
 #include <ostream>
 #include <stdexcept>
 #include <string>
+#include <vector>
 
 #include "support/child.hpp"
 #include "support/local_server.hpp"
@@ -33,7 +34,10 @@ inline auto both_proxies() { return testing::Values(ProxyKind::twemproxy, ProxyK
 class LocalProxy {
  public:
   /// `twemproxy_setting` is an additional line for the pool's configuration.
-  explicit LocalProxy(ProxyKind kind, const std::string& twemproxy_setting = {}) {
+  explicit LocalProxy(ProxyKind kind, const std::string& twemproxy_setting = {},
+                      const std::vector<std::string>& node_arguments = {})
+      : nodes{LocalServer(node_arguments), LocalServer(node_arguments),
+              LocalServer(node_arguments)} {
     kind == ProxyKind::twemproxy ? start_twemproxy(twemproxy_setting) : start_builtin();
   }
   ~LocalProxy() { stop(); }
@@ -56,7 +60,7 @@ class LocalProxy {
   /// Starts a stopped proxy at the same address.
   void start() { builtin_ ? builtin_->start() : run_twemproxy(); }
 
-  std::array<LocalServer, 3> nodes{LocalServer(), LocalServer(), LocalServer()};
+  std::array<LocalServer, 3> nodes;
 
  private:
   void start_twemproxy(const std::string& setting) {

@@ -23,7 +23,7 @@ TEST(RetryDecision, FollowsTheTable) {
   const RetryDecision fail_to_connect{.is_connect_timeout = true};
   const std::vector<Case> cases{
       {"failed node", {.kind = node_failed, .is_reused_connection = true}, fail},
-      {"stray node error", {.kind = node_failed, .has_unanswered_write = true}, reconnect},
+      {"stray node error", {.kind = node_failed, .involves_earlier_release = true}, reconnect},
       {"closed while idle", {.kind = disconnected, .is_reused_connection = true}, reconnect},
       {"closed twice",
        {.kind = disconnected, .is_first_attempt = false, .is_reused_connection = true},

@@ -38,6 +38,7 @@ TEST(ErrorCause, OfAPausedPoolIsTheFailedConnection) {
   sim::Server server;
   const mcl::MemcachedClient client(server.address(), {.operation_timeout = 300ms});
   lock_once(mcl::Lock(client, "first"));
+  (void)mcl::inspect(client, "first");  // The next read would otherwise include the deleted key.
   sim::sleep(50ms);
   server.is_full = true;
   server.after_command = [](std::string_view, std::string_view) { sim::sleep(100ms); };

@@ -77,6 +77,7 @@ TEST(Simulator, ResolvesNamesAndRunsAProxyInBothProtocols) {
   sim::set_name("locks", {"127.0.0.1"});
   const std::string address = "locks" + proxy.address().substr(proxy.address().find(':'));
   for (const auto protocol : {mcl::Protocol::text, mcl::Protocol::binary}) {
+    sim::sleep(10ms);  // The previous client sends a read when it closes.
     proxy.heal();
     mcl::Lock lock(mcl::MemcachedClient(address, {.protocol = protocol}), "key");
     lock.lock();

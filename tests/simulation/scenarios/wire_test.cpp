@@ -41,6 +41,11 @@ class Wire : public testing::Test {
     for (const auto& [from, to] : changing) text = std::regex_replace(text, std::regex(from), to);
     return text;
   }
+  /// Leaves the client with an open connection that has no deleted key to read.
+  void connect() const {
+    warm_up(client);
+    (void)mcl::inspect(client, "key");
+  }
   /// The end of the removal by unlock(), whose value is empty.
   const std::string removal = " noreply\r\n\r\n";
   /// The end of an acquire's request.
@@ -51,7 +56,7 @@ class Wire : public testing::Test {
 };
 
 TEST_F(Wire, AnAcquireAnExtensionAndARelease) {
-  warm_up(client);
+  connect();
   mcl::Lock lock(client, "key");
   EXPECT_EQ(sent_by([&] { lock.lock(); }),
             "add memcachedlock:key 0 TTL SIZE noreply\n"
@@ -65,11 +70,17 @@ TEST_F(Wire, AnAcquireAnExtensionAndARelease) {
   EXPECT_EQ(sent_by([&] { EXPECT_EQ(lock.release(), mcl::Release::released); }),
             "cas memcachedlock:key 0 TTL SIZE CAS\n"
             "\n");
+
+  // The next read, and only that one, makes memcached free the deleted record.
+  const auto inspect_other = [&] { (void)mcl::inspect(client, "other"); };
+  const std::string read = "gets memcachedlock:other memcachedlock:^server";
+  EXPECT_TRUE(sent_by(inspect_other).starts_with(read + " memcachedlock:key\n"));
+  EXPECT_TRUE(sent_by(inspect_other).starts_with(read + "\n"));
 }
 
 // unlock() asks for no answer (`noreply`), because it does not wait for one.
 TEST_F(Wire, AnUnlock) {
-  warm_up(client);
+  connect();
   mcl::Lock lock(client, "key");
   lock.lock();
   // The check that follows takes another connection, so the proxy may see it first. That
@@ -95,7 +106,7 @@ TEST_F(Wire, AFailedAcquireAndItsPolls) {
 }
 
 TEST_F(Wire, ANamedOwner) {
-  warm_up(client);
+  connect();
   const mcl::OwnerId owner = mcl::OwnerId::named("owner");
   mcl::RLock lock(client, "key", {.owner = owner});
   // A named owner's fencing token is written to the record, because other members share it.
@@ -114,7 +125,7 @@ TEST_F(Wire, ANamedOwner) {
 
 TEST_F(Wire, AReservation) {
   struct Conflict {};
-  warm_up(client);
+  connect();
   const auto owner = mcl::OwnerId::unique();
   mcl::ZLock<Conflict> lock(client, "key",
                             {.owner = owner, .transaction = mcl::Transaction::outside});
@@ -140,7 +151,7 @@ TEST_F(Wire, AQueue) {
   const mcl::LockOptions mine{.owner = mcl::OwnerId::unique()};
   mcl::Lock holder(other, "key");
   mcl::RLock lock(client, "key", mine);
-  warm_up(client);
+  connect();
   holder.lock();
   const auto wait = [&] {
     std::jthread waiter([&] { lock.lock(); });

@@ -64,8 +64,22 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   /// identifies.
   void discard_idle(std::optional<std::uint64_t> kept_incarnation = {},
                     bool keeps_sessions = false);
+  /// Closes the idle connections that have deleted keys to read, and sends those reads first.
+  void read_deleted_keys_and_close() noexcept;
 
  private:
+  /// Lists a pool for read_deleted_keys_and_close() at process exit, because the default clients
+  /// are never destroyed.
+  class ExitRegistration {
+   public:
+    explicit ExitRegistration(ConnectionPool& pool);
+    ~ExitRegistration();
+    ExitRegistration(const ExitRegistration&) = delete;
+    ExitRegistration& operator=(const ExitRegistration&) = delete;
+
+   private:
+    ConnectionPool& pool_;
+  };
   /// An idle connection or, if `connection` is null, permission to open one.
   struct ConnectionOrPermit {
     std::unique_ptr<Connection> connection = {};
@@ -109,6 +123,8 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   std::size_t opening_connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   Clock::time_point no_new_connections_until_ MCL_GUARDED_BY(mutex_){};
   std::string pause_cause_ MCL_GUARDED_BY(mutex_);  // Empty if connections are only delayed.
+  // Declared last, so that the pool is listed only while its other members exist.
+  const ExitRegistration exit_registration_{*this};
 };
 
 /// A connection that one thread has borrowed for one request. The destructor closes the connection

@@ -3,11 +3,44 @@
 #include <algorithm>
 #include <cassert>
 #include <new>
+#include <set>
 #include <utility>
 
+#include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
+
+namespace {
+
+struct PoolRegistry {
+  Mutex mutex;
+  std::set<ConnectionPool*> pools MCL_GUARDED_BY(mutex);
+};
+constinit PerProcessForever<PoolRegistry> pool_registries;
+
+/// Runs after the destructors of static objects, which may release locks.
+[[gnu::destructor(101)]] void read_deleted_keys_at_exit() {
+  PoolRegistry* const registry = pool_registries.find();
+  if (registry == nullptr) return;
+  const MutexLock lock(registry->mutex);
+  for (ConnectionPool* const pool : registry->pools) pool->read_deleted_keys_and_close();
+}
+
+}  // namespace
+
+ConnectionPool::ExitRegistration::ExitRegistration(ConnectionPool& pool) : pool_(pool) {
+  PoolRegistry& registry = pool_registries.get();
+  const MutexLock lock(registry.mutex);
+  registry.pools.insert(&pool_);
+}
+
+ConnectionPool::ExitRegistration::~ExitRegistration() {
+  PoolRegistry* const registry = pool_registries.find();
+  if (registry == nullptr) return;  // in a forked child
+  const MutexLock lock(registry->mutex);
+  registry->pools.erase(&pool_);
+}
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
                                std::size_t max_connections, HandshakeThrottle* handshake_throttle)
@@ -22,6 +55,17 @@ ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions
 
 ConnectionPool::~ConnectionPool() {
   if (handshake_throttle_ != nullptr) handshake_throttle_->remove_listener(*this);
+  read_deleted_keys_and_close();
+}
+
+void ConnectionPool::read_deleted_keys_and_close() noexcept {
+  const MutexLock lock(mutex_);
+  for (auto& connection : idle_connections_) {
+    if (connection->deleted_keys().empty()) continue;
+    connection->read_deleted_keys_before_closing();
+    connection.reset();
+  }
+  connection_count_ -= std::erase(idle_connections_, nullptr);
 }
 
 std::size_t ConnectionPool::size() {
@@ -112,6 +156,7 @@ std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::try_reserve_ne
 /// front.
 void ConnectionPool::close_unused_since(Clock::time_point time) {
   while (idle_connections_.size() > 1 && idle_connections_.front()->request_sent_at() < time) {
+    idle_connections_.front()->read_deleted_keys_before_closing();
     idle_connections_.erase(idle_connections_.begin());
     --connection_count_;
   }

@@ -267,7 +267,8 @@ CasResult RecordStore::compare_and_swap(const Key& key, Record* record, const Li
 
     // A proxy may still owe us an error for an earlier release. Let a read receive that error,
     // because a `cas` whose response is lost has an unknown outcome.
-    if (options_.best_effort && connection.has_unanswered_write())
+    const bool may_be_owed_error = options_.best_effort && connection.has_unanswered_write();
+    if (may_be_owed_error || connection.deleted_keys().is_full())
       (void)connection.write_and_read({.key = key.item()});
 
     const auto writes = connection.writes(1);
@@ -286,6 +287,11 @@ CasResult RecordStore::compare_and_swap(const Key& key, Record* record, const Li
     const CasResult outcome = record != nullptr
                                   ? connection.compare_and_swap(key.item(), value, item_expiry, cas)
                                   : connection.compare_and_delete(key.item(), cas);
+
+    // While a node behind a proxy is failing, an error must belong to the key of its own request.
+    const bool was_deleted = record == nullptr && outcome == CasResult::done;
+    if (was_deleted && !history_.node_failures.is_any_recent())
+      connection.deleted_keys().add(key.item());
     return is_retry && outcome != CasResult::done ? CasResult::unknown : outcome;
   });
 }

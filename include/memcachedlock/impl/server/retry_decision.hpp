@@ -11,7 +11,8 @@ struct FailedAttempt {
   Failure::Phase phase = Failure::Phase::request;
   bool is_first_attempt = true;
   bool is_reused_connection = false;
-  bool has_unanswered_write = false;  ///< See Connection::has_unanswered_write().
+  /// See Connection::has_unanswered_write() and Connection::is_reading_deleted_keys().
+  bool involves_earlier_release = false;
   bool has_untried_password = false;  ///< See Password.
   bool is_slow = false;               ///< See RequestSender::is_slow_failure().
   /// False if a slow server may merely have exceeded the shortened timeout of a background request.
@@ -36,10 +37,12 @@ struct RetryDecision {
   using Kind = Failure::Kind;
   using enum RetryDecision::Retry;
 
-  // memcached's own proxy reports a failure even for a `noreply` write, so the error may belong to
-  // an earlier release, and the idle connections may be in the same state.
+  // memcached's own proxy reports a failure even for a `noreply` write, and one deleted key
+  // on a failed node fails a whole read. The error may then belong to an earlier release, and the
+  // idle connections may be in the same state.
   if (attempt.kind == Kind::node_failed)
-    return {attempt.has_unanswered_write ? on_any_connection : no, attempt.has_unanswered_write};
+    return {attempt.involves_earlier_release ? on_any_connection : no,
+            attempt.involves_earlier_release};
 
   // If a working connection fails, the idle ones are probably broken too.
   const bool discards_idle = attempt.is_reused_connection && attempt.kind != Kind::bad_response;

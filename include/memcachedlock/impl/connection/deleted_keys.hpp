@@ -1,0 +1,49 @@
+// The keys that a connection has deleted and not read since.
+#pragma once
+
+#include <cstddef>
+#include <new>
+#include <string>
+#include <string_view>
+
+namespace memcachedlock::detail {
+
+/// A deletion stores an expired item, and memcached without its LRU thread frees that item only
+/// when a later command names the key (PROTOCOL.md, "Rules of releases"). Not thread-safe.
+class DeletedKeys {
+ public:
+  /// So many keys of the maximum length take about half of a TLS record.
+  static constexpr std::size_t capacity = 32;
+
+  /// Leaves the key out if memory is exhausted, because a release must not fail for that reason.
+  void add(std::string_view key) noexcept {
+    try {
+      keys_.reserve(keys_.size() + key.size() + 1);
+    } catch (const std::bad_alloc&) {
+      return;
+    }
+    keys_.append(key).push_back(' ');
+    ++count_;
+  }
+  void clear() noexcept {
+    keys_.clear();
+    count_ = 0;
+  }
+  [[nodiscard]] bool empty() const noexcept { return count_ == 0; }
+  [[nodiscard]] bool is_full() const noexcept { return count_ >= capacity; }
+
+  template <class F>
+  void for_each(const F& on_key) const {
+    for (std::string_view rest = keys_; !rest.empty();) {
+      const std::size_t length = rest.find(' ');
+      on_key(rest.substr(0, length));
+      rest.remove_prefix(length + 1);
+    }
+  }
+
+ private:
+  std::string keys_;  // Each key is followed by a space. One buffer saves an allocation per key.
+  std::size_t count_ = 0;
+};
+
+}  // namespace memcachedlock::detail
