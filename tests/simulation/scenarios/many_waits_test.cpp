@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "scenario.hpp"
+#include "support/lock_types.hpp"
 
 namespace many_waits_test {
 namespace {
@@ -115,6 +116,51 @@ TEST_F(ManyWaits, DoNotDelayTheGrantOfAThreadThatHoldsManyKeys) {
   const std::lock_guard held(set);
   mcl::with_lock(
       client, "hot", [&] { EXPECT_LT(sim::now() - released_at, 3 * round_trip); }, options)();
+}
+
+// Removing 1,000 edges takes longer than the other client needs to look for a cycle.
+TEST_F(ManyWaits, LeaveNoEdgeThatIsMistakenForACycle) {
+  for (const bool is_same_process : {false, true}) {
+    bool has_wait_ended = false;
+    const auto lock_in_opposite_order = [&] {
+      const mcl::MemcachedClient own(server.address());
+      mcl::with_lock(
+          own, "x", [] { sim::sleep(15s); }, options)();
+      sim::await([&] { return has_wait_ended; });
+      const auto inner = mcl::with_zlock<Conflict>(
+          own, "y", [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); });
+      mcl::with_lock(own, "x", inner, options)();
+    };
+    const sim::Process process([&] { is_same_process ? void() : lock_in_opposite_order(); });
+    const std::jthread thread([&] { is_same_process ? lock_in_opposite_order() : void(); });
+
+    std::vector<std::string> keys{"y"};  // This key comes last in a set.
+    for (int number = 0; number < 999; ++number) keys.push_back(key(number));
+    mcl::LockSet set(client, keys);
+    const std::lock_guard held(set);
+    mcl::with_lock(
+        client, "x", [] {}, options)();
+    has_wait_ended = true;
+    sim::sleep(3s);
+  }
+}
+
+TEST_F(ManyWaits, OutsideAFullQueueArePartOfACycle) {
+  server.host().lag = 0s;
+  mcl::Lock outer(client, "hot");
+  outer.lock();
+  std::deque<sim::Process> processes;
+  for (int number = 0; number < 200; ++number) {
+    processes.emplace_back(
+        [&] { mcl::with_lock(mcl::MemcachedClient(server.address()), "hot", [] {})(); });
+  }
+  sim::await([&] { return sim::waiters(server, "hot") == 200; });
+  is_ready = true;
+  processes.emplace_back([&] { nest(mcl::MemcachedClient(server.address()), "other", "hot"); });
+  sim::sleep(7s);
+  const auto inner = mcl::with_lock(client, "other", [] {}, {.timeout = 100ms});
+  EXPECT_LT(sim::time_of([&] { EXPECT_THROW(inner(), mcl::WouldDeadlock); }), 110ms);
+  for (const sim::Process& process : processes) process.kill();
 }
 
 TEST_F(ManyWaits, AreCheckedTogether) {

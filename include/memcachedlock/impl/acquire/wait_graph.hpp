@@ -6,9 +6,9 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
-#include <string_view>
 #include <unordered_map>
 #include <unordered_set>
 #include <vector>
@@ -50,17 +50,23 @@ class WaitGraph {
     const Node* from;
     const Node* awaited;
     const LocalWait* local_wait;  ///< Null if the edge was read from memcached.
+
+    /// Returns false if the awaited record shows that the edge has outlasted its wait.
+    [[nodiscard]] bool is_current() const;
   };
   struct Node {
     Key lock;
     bool is_semaphore = false;
+    bool may_omit_waiters = false;
+    std::set<std::string, std::less<>> processes = {};  ///< Those with an entry in the record.
     std::vector<Edge> edges = {};
   };
   /// The edges from the lock that a thread wants to a lock that the same thread holds.
   using Cycle = std::vector<const Edge*>;
 
-  /// Takes the edges of `local_waits` from memory. All arguments must outlive the graph.
-  WaitGraph(const Cluster& cluster, std::span<LocalWait* const> local_waits);
+  /// `local_waits` are all waits of this process, whose edges are not read from memcached. Both
+  /// arguments must outlive the graph.
+  WaitGraph(const Cluster& cluster, std::span<const std::shared_ptr<const LocalWait>> local_waits);
 
   /// Includes `lock` in the next read_next_locks(), unless the graph already has it.
   const Node& add(const Key& lock);
@@ -77,7 +83,7 @@ class WaitGraph {
  private:
   const Cluster& cluster_;
   /// The local holders by acquisition id.
-  std::unordered_map<std::string_view, std::pair<const LocalWait*, const LocalWait::HeldLock*>>
+  std::unordered_map<std::string, std::pair<const LocalWait*, const LocalWait::HeldLock*>>
       local_holders_;
   std::map<std::string, Node> nodes_;  // By item name.
   std::vector<Node*> unread_nodes_;

@@ -21,8 +21,8 @@ struct ItemRequest {
 
   Server* server;
   std::string name;
-  Connection::Write write = {};  ///< send_in_batches() sets its key.
-  std::optional<Item> result = {};
+  Connection::Write write = {};     ///< send_in_batches() sets its key.
+  std::optional<Item> result = {};  ///< A failed request leaves it unchanged.
 };
 
 ItemRequest wait_edge_request(const Cluster& cluster, const Key& lock, std::string_view holder) {
@@ -37,7 +37,7 @@ void send_one_batch(Server& server, std::span<ItemRequest* const> batch) try {
   for (std::size_t index = 0; index < batch.size(); ++index)
     batch[index]->result = std::move(snapshots[index].lock);
 } catch (const Error&) {
-  // The items count as missing. An acquire notices the failure of its own server by itself.
+  // An acquire notices the failure of its own server by itself.
 }
 
 void send_in_batches(std::span<ItemRequest> requests) {
@@ -82,6 +82,7 @@ void update_wait_edges(std::span<LocalWait* const> waits) {
                                .value = WaitEdge{wait->wanted_lock->key.item()}.encode(),
                                .expiry = wait_edge_ttl_seconds,
                                .cas = lock.wait_edge_cas.value_or(Cas{})};
+      if (lock.wait_edge_cas) requests.back().result = Item{{}, *lock.wait_edge_cas};
       locks.push_back(&lock);
     }
   }
@@ -93,11 +94,18 @@ void update_wait_edges(std::span<LocalWait* const> waits) {
   }
 }
 
-WaitGraph::WaitGraph(const Cluster& cluster, std::span<LocalWait* const> local_waits)
+/// The threads of a process share one entry, so the entry need not be the waiting thread's own.
+bool WaitGraph::Edge::is_current() const {
+  return local_wait != nullptr || awaited->may_omit_waiters ||
+         awaited->processes.contains(process_id_of(holder));
+}
+
+WaitGraph::WaitGraph(const Cluster& cluster,
+                     std::span<const std::shared_ptr<const LocalWait>> local_waits)
     : cluster_(cluster) {
-  for (const LocalWait* const wait : local_waits) {
+  for (const auto& wait : local_waits) {
     for (const LocalWait::HeldLock& lock : wait->held_locks)
-      local_holders_[lock.lease->acquisition_id()] = {wait, &lock};
+      local_holders_[lock.lease->acquisition_id()] = {wait.get(), &lock};
   }
 }
 
@@ -120,14 +128,17 @@ bool WaitGraph::read_next_locks() {
     Node& node = *nodes[index];
     const auto record = parse_record(records[index].result);
     if (!record) continue;
+    node.may_omit_waiters = record->entries.size() >= max_queued_waiters;
+    for (const Entry& entry : record->entries)
+      node.processes.emplace(process_id_of(entry.acquisition_id));
+
     for (const Entry& entry : std::span(record->entries).first(record->holders())) {
       const std::string& holder = entry.acquisition_id;
       node.is_semaphore = entry.capacity != exclusive && entry.capacity != unlimited;
-      const auto local_holder = local_holders_.find(holder);
-      if (local_holder == local_holders_.end()) {
+      if (!belongs_to_this_process(holder)) {
         edges.push_back(wait_edge_request(cluster_, node.lock, holder));
         other_holders.emplace_back(&node, holder);
-      } else if (const auto [wait, lock] = local_holder->second; wait->blocks(*lock)) {
+      } else if (const auto [wait, lock] = local_holders_[holder]; wait && wait->blocks(*lock)) {
         node.edges.push_back({holder, &node, &add(wait->wanted_lock->key), wait});
       }
     }
@@ -169,8 +180,8 @@ WaitGraph::Cycle WaitGraph::take_cycle(const LocalWait& wait) {
         victims_.insert(&wait);
         return cycle;
       }
-      if (!victims_.contains(edge.local_wait) && reached_by.emplace(edge.awaited, &edge).second)
-        queue.push_back(edge.awaited);
+      if (!edge.is_current() || victims_.contains(edge.local_wait)) continue;
+      if (reached_by.emplace(edge.awaited, &edge).second) queue.push_back(edge.awaited);
     }
   }
   return {};
@@ -179,7 +190,8 @@ WaitGraph::Cycle WaitGraph::take_cycle(const LocalWait& wait) {
 bool WaitGraph::contains(const Cycle& cycle) const {
   return std::ranges::all_of(cycle, [this](const Edge* step) {
     return std::ranges::any_of(nodes_.at(step->from->lock.item()).edges, [&](const Edge& edge) {
-      return edge.holder == step->holder && edge.awaited->lock.item() == step->awaited->lock.item();
+      return edge.holder == step->holder &&
+             edge.awaited->lock.item() == step->awaited->lock.item() && edge.is_current();
     });
   });
 }

@@ -170,9 +170,8 @@ std::string destination_server_name(const detail::Cluster& cluster, const detail
 /// random id, because a restarted container has the host name and process ID of its predecessor. It
 /// omits the thread for a MajorityLock, because different threads may have acquired its replicas.
 std::string holder_label(const detail::Entry& entry) {
-  const std::string_view id = entry.acquisition_id;
   const std::string_view who = entry.belongs_to_majority_lock() ? entry.owner() : entry.who;
-  return fmt::format("{} {}", id.substr(0, id.find('.')), who);
+  return fmt::format("{} {}", detail::process_id_of(entry.acquisition_id), who);
 }
 
 using Labels = std::set<std::string>;

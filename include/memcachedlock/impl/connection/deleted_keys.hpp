@@ -12,7 +12,7 @@ namespace memcachedlock::detail {
 /// when a later command names the key (PROTOCOL.md, "Rules of releases"). Not thread-safe.
 class DeletedKeys {
  public:
-  /// So many keys of the maximum length take about half of a TLS record.
+  /// With the maximum key length, a `gets` of these keys fills about half of a TLS record.
   static constexpr std::size_t capacity = 32;
 
   /// Leaves the key out if memory is exhausted, because a release must not fail for that reason.

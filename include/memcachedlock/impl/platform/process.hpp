@@ -73,6 +73,11 @@ std::string next_acquisition_id();
 /// Returns 128 random bits that identify this process, in hex.
 std::string_view process_random_id();
 
+/// Returns the process_random_id() of the process that generated the acquisition id.
+inline std::string_view process_id_of(std::string_view acquisition_id) {
+  return acquisition_id.substr(0, acquisition_id.find('.'));
+}
+
 /// Returns whether this process generated the acquisition id.
 bool belongs_to_this_process(std::string_view acquisition_id);
 
