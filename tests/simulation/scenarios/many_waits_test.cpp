@@ -36,6 +36,11 @@ class ManyWaits : public testing::Test {
     is_ready = true;
   }
   static std::string key(int number) { return std::to_string(number); }
+  static std::vector<std::string> thousand_keys(const std::string& prefix) {
+    std::vector<std::string> keys;
+    for (int number = 0; number < 1'000; ++number) keys.push_back(prefix + '/' + key(number));
+    return keys;
+  }
 
   static constexpr sim::Time round_trip = 20ms;
   const mcl::LockOptions options{.timeout = 6s};
@@ -110,15 +115,13 @@ TEST_F(ManyWaits, DoNotDelayTheGrantOfAThreadThatHoldsManyKeys) {
       released_at = sim::now();
     })();
   });
-  std::vector<std::string> keys;
-  for (int number = 0; number < 1'000; ++number) keys.push_back(key(number));
-  mcl::LockSet set(client, keys);
+  mcl::LockSet set(client, thousand_keys("set"));
   const std::lock_guard held(set);
   mcl::with_lock(
       client, "hot", [&] { EXPECT_LT(sim::now() - released_at, 3 * round_trip); }, options)();
 }
 
-// Removing 1,000 edges takes longer than the other client needs to look for a cycle.
+// Removing 3,000 edges takes longer than the other client needs to look for a cycle.
 TEST_F(ManyWaits, LeaveNoEdgeThatIsMistakenForACycle) {
   for (const bool is_same_process : {false, true}) {
     bool has_wait_ended = false;
@@ -134,10 +137,10 @@ TEST_F(ManyWaits, LeaveNoEdgeThatIsMistakenForACycle) {
     const sim::Process process([&] { is_same_process ? void() : lock_in_opposite_order(); });
     const std::jthread thread([&] { is_same_process ? lock_in_opposite_order() : void(); });
 
-    std::vector<std::string> keys{"y"};  // This key comes last in a set.
-    for (int number = 0; number < 999; ++number) keys.push_back(key(number));
-    mcl::LockSet set(client, keys);
-    const std::lock_guard held(set);
+    std::deque<mcl::LockSet> sets;
+    for (int set = 0; set < 3; ++set) sets.emplace_back(client, thousand_keys(key(set))).lock();
+    mcl::Lock last(client, "y");
+    const std::lock_guard held(last);
     mcl::with_lock(
         client, "x", [] {}, options)();
     has_wait_ended = true;
