@@ -9,6 +9,7 @@
 #include <tuple>
 #include <utility>
 
+#include "../base/max_ttl.hpp"
 #include "../platform/process.hpp"
 #include "../server/circuit_breaker.hpp"
 #include "../spec/lock_spec.hpp"
@@ -97,12 +98,12 @@ class Server::State {
     const auto now = std::chrono::system_clock::now().time_since_epoch();
     model::StartupConfig startup{
         .pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
-        .time = now / second};
+        .time = now / second,
+        // With this uptime, a new client waits only for the restart pause.
+        .initial_uptime = 2 * detail::max_ttl.count()};
     if (std::exchange(was_started_before, true)) {
       socket_server.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
-      constexpr int initial_uptime_seconds = 60;
-      startup.initial_uptime = initial_uptime_seconds;
       socket_server.emplace(address, startup, backdate_metadata);
     }
     resume();
