@@ -64,7 +64,7 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// If the variable is not set, the server is 127.0.0.1:11211, so locks are not shared between
   /// hosts. Calls that find the same settings return copies of the same client. Thread-safe.
   /// @throws InvalidServers if the variable is empty or malformed.
-  /// @throws InvalidOption if the TLS settings or `MEMCACHEDLOCK_BEST_EFFORT` are invalid.
+  /// @throws InvalidOption if another variable has an invalid value.
   [[nodiscard]] static MemcachedClient from_environment();
 
   /// Returns the sorted server list. The reference is valid while any copy of the client exists.

@@ -16,7 +16,7 @@ class World;
 /// The numbers of keys, which are the columns of the table.
 constexpr std::array sizes{1, 2, 10, 40, 100};
 
-enum class Deployment { one_server, three_servers, proxy };
+enum class Deployment { one_server, evicting_server, three_servers, proxy };
 
 /// A kind of lock, which has one file of the table.
 struct Kind {

@@ -26,6 +26,8 @@ const std::vector<Kind>& kinds() {
        {.renew = false, .mode = mcl::Mode::shared, .majority = true}},
       {"binary", "lock", one_server, lock, fixed, {.protocol = mcl::Protocol::binary}},
       {"polling", "lock", one_server, lock, fixed, {.notify = false}},
+      {"evicting", "lock", evicting_server, lock, fixed},
+      {"evicting_zlock", "zlock", evicting_server, zlock, fail_open},
       {"best_effort", "lock", one_server, lock, fixed, {.best_effort = true}},
       {"proxy", "best_effort", proxy, lock, fixed, {.best_effort = true}},
       {"proxy_zlock", "proxy", proxy, zlock, fail_open, {.best_effort = true}},

@@ -53,7 +53,8 @@ std::string World::start_servers() {
   const std::size_t count = kind.deployment == Deployment::three_servers ? 3 : 1;
   std::string list;
   for (std::size_t index = 0; index <= count; ++index) {
-    sim::Server& server = servers.emplace_back();
+    sim::Server& server = servers.emplace_back(
+        sim::ServerOptions{.allows_evictions = kind.deployment == Deployment::evicting_server});
     server.host().lag = round_trip;
     server.after_command = [this](auto /*command*/, auto /*key*/) { ++commands; };
     if (index < count) list += (index == 0 ? "" : ",") + server.address();

@@ -158,7 +158,7 @@ void compare(const std::string& title, const std::vector<Contestant>& all) {
 
 void compare_threads(int threads, std::chrono::microseconds delay) {
   const bool is_delayed = delay != 0us;
-  const LocalServer server;
+  const LocalServer server({"-M"});
   std::deque<DelayLine> lines;
   const auto through_line = [&](int port) {
     return is_delayed ? lines.emplace_back(port, delay).port() : port;
@@ -175,7 +175,7 @@ void compare_threads(int threads, std::chrono::microseconds delay) {
 }
 
 void compare_best_effort(int threads) {
-  const LocalServer server;
+  const LocalServer server({"-M"});
   const LocalProxy proxy(ProxyKind::twemproxy);
   const std::vector<std::pair<std::string, mcl::MemcachedClient>> clients{
       {"default", client_at(server.port())},
@@ -192,8 +192,10 @@ void compare_best_effort(int threads) {
 
 void compare_tls() {
   const Certificates certificates;
-  const LocalServer plain;
-  const LocalServer server(certificates.arguments());
+  const LocalServer plain({"-M"});
+  auto arguments = certificates.arguments();
+  arguments.emplace_back("-M");
+  const LocalServer server(arguments);
   const auto inside = client_at(server.port(), certificates.of_client());
   std::vector<Contestant> all{unlocking("lock() + unlock(), plain", 1, client_at(plain.port())),
                               unlocking("lock() + unlock(), TLS", 1, inside)};

@@ -6,12 +6,12 @@
 #include <utility>
 
 #include "cli/cli_fixture.hpp"
-#include "cli/duration.hpp"
+#include "memcachedlock/detail/duration.hpp"
 
 namespace arguments_test {
 
 using namespace std::chrono_literals;
-using memcachedlock::cli::parse_duration;
+using memcachedlock::detail::parse_duration;
 using std::chrono::milliseconds;
 
 TEST(Duration, IsReadAsPeopleWriteIt) {

@@ -42,6 +42,23 @@ TEST_F(Cli, DoctorSuggestsAServerWithTheClientsKindOfTls) {
   EXPECT_TRUE(contains(output(), "ssl_verify_mode=2"));
 }
 
+TEST(Doctor, WarnsOfARestartWindowBelowTheDefault) {
+  const LocalServer server({"-M"});
+  const auto with_window = [&](const char* window) {
+    return Program(command_line(server.address(), {"doctor"}),
+                   {{"MEMCACHEDLOCK_RESTART_WINDOW", window}})
+        .wait();
+  };
+  EXPECT_TRUE(contains(with_window("1500ms").output, "MEMCACHEDLOCK_RESTART_WINDOW is 1.5 s"));
+  for (const char* const window : {"", "30s", " \"2 min\"\r"})
+    EXPECT_FALSE(contains(with_window(window).output, "MEMCACHEDLOCK_RESTART_WINDOW")) << window;
+  for (const char* const window : {"soon", "-1s", "31d"}) {
+    const Ended ended = with_window(window);
+    EXPECT_TRUE(contains(ended.errors, "MEMCACHEDLOCK_RESTART_WINDOW is")) << window;
+    EXPECT_EQ(ended.status, 64) << window;
+  }
+}
+
 void reject_command(FaultProxy& proxy, const char* command) {
   proxy.follow([command](std::string& request) {
     if (request.starts_with(command)) request = "unknown\r\n";

@@ -39,6 +39,7 @@ class Metrics : public testing::Test {
   Metrics() {
     options.observer = std::make_shared<mcl::PrometheusObserver>(registry, 2);
     options.connect_timeout = options.operation_timeout = patience;
+    options.restart_window = test_window;
   }
   [[nodiscard]] mcl::MemcachedClient client() const {
     return mcl::MemcachedClient(server.address(), options);

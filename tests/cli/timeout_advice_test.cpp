@@ -22,6 +22,7 @@ std::string follow_advice(const LocalServer& server, mcl::ClientOptions options,
                           const std::string& key, const std::string& scope = {}) {
   options.connect_timeout = std::max(options.connect_timeout, 60'000ms);
   options.operation_timeout = 1min;
+  options.restart_window = 1500ms;
   const mcl::MemcachedClient client(server.address(), options);
   mcl::Lock holder(client, key, {.timeout = 5min, .scope = scope, .note = "the-holder"});
   std::jthread([&] { holder.lock(); }).join();

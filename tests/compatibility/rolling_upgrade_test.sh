@@ -56,6 +56,7 @@ send_until() {
   ' "$@"
 }
 
+export MEMCACHEDLOCK_RESTART_WINDOW=1500ms
 start_server() {
   memcached -u root -U 0 -p 0 -t 1 -s "$MEMCACHEDLOCK_SERVERS" &
   server=$!

@@ -54,11 +54,12 @@ extern "C" [[gnu::noinline]] void measured(const std::function<void()>& call, in
 
 int main(int argc, char** argv) {
   if (argc < 2) return 2;
-  const LocalServer server;
+  const LocalServer server({"-M"});
   constexpr std::chrono::seconds patience{30};
   const mcl::MemcachedClient client(server.address(),
                                     {.connect_timeout = patience,
                                      .operation_timeout = patience,
+                                     .restart_window = std::chrono::milliseconds(1500),
                                      .best_effort = mcl::options_from_environment().best_effort});
   if (argv[1] == std::string("first")) {
     mcl::with_lock(

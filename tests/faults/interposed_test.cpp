@@ -168,7 +168,8 @@ TEST_F(NoThreads, GivingUpNeedsNone) {
   mcl::Lock holder(client, "key");
   holder.lock();
   EXPECT_TRUE(ended_well(in_child([&] {
-    const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
+    const mcl::MemcachedClient hasty(
+        server.address(), {.operation_timeout = limit_of_hangs, .restart_window = test_window});
     mcl::Lock lock(hasty, "key", {.interval = 3s, .renew = false});
     std::stop_source give_up;
     std::thread trouble([&] {

@@ -29,7 +29,10 @@ namespace {
 
 class Liveness : public testing::Test {
  protected:
-  Liveness() { options.observer = recorder; }
+  Liveness() {
+    options.restart_window = test_window;
+    options.observer = recorder;
+  }
   [[nodiscard]] mcl::MemcachedClient client() const {
     return mcl::MemcachedClient(server.address(), options);
   }

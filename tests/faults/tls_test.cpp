@@ -277,6 +277,7 @@ TEST_F(Tls, IsReadFromTheEnvironmentOfTheProcess) {
     unsetenv("MEMCACHEDLOCK_TLS");
     setenv("MEMCACHEDLOCK_TLS_CERT", options.tls->certificate_file.c_str(), 1);
     setenv("MEMCACHEDLOCK_TLS_KEY", options.tls->key_file.c_str(), 1);
+    setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
     until_answered([] { lock_once(mcl::Lock(mcl::MemcachedClient::from_environment(), "key")); });
     return !HasFailure();
   })));
@@ -284,6 +285,7 @@ TEST_F(Tls, IsReadFromTheEnvironmentOfTheProcess) {
 
 TEST_F(Tls, KeepsToTheTimeLimits) {
   options.connect_timeout = options.operation_timeout = limit_of_hangs;
+  options.restart_window = test_window;
   const mcl::MemcachedClient hasty(server.address(), options);
   mcl::Lock held(hasty, "held", lasting);
   until_answered([&] { held.lock(); });

@@ -4,10 +4,10 @@
 #include <cstdlib>
 #include <string>
 
-#include "cli/duration.hpp"
+#include "memcachedlock/detail/duration.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
-  using memcachedlock::cli::parse_duration;
+  using memcachedlock::detail::parse_duration;
   const auto duration = parse_duration({reinterpret_cast<const char*>(data), size});
   if (duration && parse_duration(std::to_string(duration->count()) + "ms") != duration)
     std::abort();

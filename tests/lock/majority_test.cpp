@@ -199,7 +199,9 @@ TEST_F(Majority, IsAcquiredByAChildAtAServerThatWasSilent) {
   first.lock();
   LocalServer& silent = server_with("memcachedlock:key");
   EXPECT_EQ(first.release(), mcl::Release::released);
-  mcl::MajorityLock lock(mcl::MemcachedClient(list, {.operation_timeout = 200ms}), "key");
+  mcl::MajorityLock lock(
+      mcl::MemcachedClient(list, {.operation_timeout = 200ms, .restart_window = test_window}),
+      "key");
   const auto acquires = [&] { return is_true_at_last([&] { return lock.try_lock(); }); };
   ASSERT_TRUE(acquires());
   (void)lock.release();

@@ -154,7 +154,8 @@ TEST_F(Passing, SaysWhyThereIsNoRetry) {
     if (kind == mcl::WarningKind::no_retry) *said = line;
   };
   const mcl::MemcachedClient observed(
-      server.address(), {.observer = std::make_shared<mcl::WarningObserver>(nullptr, note)});
+      server.address(), {.restart_window = test_window,
+                         .observer = std::make_shared<mcl::WarningObserver>(nullptr, note)});
   const auto write =
       mcl::with_zlock<Conflict>(observed, "key", [](auto&& /*any*/) { throw Conflict(); });
   EXPECT_THROW(write(1), Conflict);

@@ -63,6 +63,7 @@ class Sasl : public testing::Test {
   /// is, and gets no answer.
   void lock_in_haste() {
     options.operation_timeout = 300ms;
+    options.restart_window = test_window;
     until_answered(
         [&] { lock_once(mcl::Lock(mcl::MemcachedClient(server.address(), options), "key")); });
   }

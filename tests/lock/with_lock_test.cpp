@@ -175,6 +175,7 @@ TEST_F(Decorators, ALostLeaseIsReportedToTheCaller) {
 
 TEST_F(Decorators, TheEnvironmentNamesTheServers) {
   setenv("MEMCACHEDLOCK_SERVERS", server.address().c_str(), 1);
+  setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
   const auto key = [](int) { return "key"; };
   const auto twice = [](int x) { return 2 * x; };
   EXPECT_EQ(until_answered([&] { return mcl::with_lock(key, twice)(2); }), 4);
@@ -192,6 +193,7 @@ TEST_F(Decorators, TheEnvironmentNamesTheServers) {
 TEST_F(Decorators, OptionsNeedNoClient) {
   EXPECT_TRUE(ended_well(in_child([&] {
     setenv("MEMCACHEDLOCK_SERVERS", server.address().c_str(), 1);
+    setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
     const auto name = [] { return "key"; };
     const auto is_scoped = [&] { return mcl::inspect(*client, "key", "shop").has_value(); };
     return until_answered([&] {

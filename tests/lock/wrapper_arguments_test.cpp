@@ -103,6 +103,7 @@ TEST_F(WrapperArguments, TheEnvironmentGivesALogin) {
   const SaslServer with_login;
   EXPECT_TRUE(ended_well(in_child([&] {
     setenv("MEMCACHEDLOCK_SERVERS", with_login.address().c_str(), 1);
+    setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
     setenv("MEMCACHEDLOCK_PASSWORD", SaslServer::password, 1);
     EXPECT_EQ(mcl::MemcachedClient::from_environment().options().protocol, mcl::Protocol::text);
     setenv("MEMCACHEDLOCK_SASL_USER", SaslServer::user, 1);

@@ -14,6 +14,8 @@
  * - With NEW_CLIENT, the newcomer has not used the server before, and the window is as long as the
  *   holder's lease. It waits until the server has run for the window without a flush, or has been
  *   in use for that long. It then gets no lock within the holder's lease either.
+ * - With PROMPT, NEW_CLIENT and STANDBY, the new server has run for longer than the window. The
+ *   pause alone then protects the holder.
  *
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
  *   NO_PAUSE         with PROMPT: a newcomer that does not pause
@@ -24,6 +26,7 @@
  *   RAW_UPTIME       with NEW_CLIENT: a newcomer that does not allow for the excess in `uptime`
  *   IGNORE_FLUSH     with NEW_CLIENT: a newcomer that counts from the start of a flushed server
  *   TRUST_MEMO       with NEW_CLIENT: a newcomer that stops waiting once any lock was granted
+ *   TRUST_UPTIME     with STANDBY: a newcomer that skips the pause at a server that has run for long
  *   NO_MEMO          a newcomer that leaves no memo of its grant
  *   MEMO_FIRST       a holder that reads the memo before it writes its entry
  *   RENEW_IF_SILENT  a holder that renews at the new server, while the old one may still run
@@ -50,6 +53,8 @@
 #define IS_OPEN (age >= LEASE - 1)
 #elif defined(GUARDED)
 #define IS_OPEN (age == LEASE)
+#elif defined(TRUST_UPTIME)
+#define IS_OPEN (HAS_RUN_FOR_WINDOW || age >= WINDOW)
 #elif defined(TRUST_MEMO)
 #define IS_OPEN (HAS_RUN_FOR_WINDOW || age >= WINDOW || GRANTED)
 #elif defined(NEW_CLIENT) && !defined(ONLY_PAUSE)
@@ -205,7 +210,11 @@ init {
     run cut_off_client();
 #ifdef NEW_CLIENT
     run unguarded_client();
+#ifdef STANDBY
+    uptime = WINDOW + EXCESS;
+#else
     if :: uptime = 0 :: uptime = EXCESS fi;
+#endif
     if :: was_flushed = false :: was_flushed = true fi;
 #endif
     run time()

@@ -162,6 +162,8 @@ expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
 expect right "restart: a newcomer with a guard" -DGUARDED
 expect right "restart: a new client, a late holder" -DNEW_CLIENT
+expect right "restart: a standby" -DPROMPT -DNEW_CLIENT -DSTANDBY
+expect wrong "restart: TRUST_UPTIME" -DPROMPT -DNEW_CLIENT -DSTANDBY -DTRUST_UPTIME
 expect wrong "restart: SHORT_OPENS" -DGUARDED -DSHORT_OPENS
 for variant in ONLY_PAUSE RAW_UPTIME IGNORE_FLUSH TRUST_MEMO; do
   expect wrong "restart: $variant" -DNEW_CLIENT -D$variant

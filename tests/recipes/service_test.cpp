@@ -154,7 +154,7 @@ TEST_P(GuardedService, AKilledProcessLeavesNoPartialEdit) {
 
 TEST_P(GuardedService, AProcessSuspendedOverARestartOverwritesNothing) {
   options.timeout = 3s;  // outlasts the restart pause, so only the guard protects the holder
-  service::await_restart_guard(client);  // a new client of a loopback server would skip the guard
+  service::await_restart_guard(client);  // a new client would wait only for `restart_window`
   const pid_t child = interrupted_process(SIGSTOP);
   int status = 0;
   ASSERT_EQ(waitpid(child, &status, WUNTRACED), child);
@@ -178,7 +178,7 @@ TEST_P(GuardedService, ARestartLetsTheHolderFinishAndBlocksLaterEdits) {
 
 TEST_P(GuardedService, APauseBeyondTheLeaseFailsTheEdit) {
   options.timeout = 2s;
-  client = memcachedlock::MemcachedClient(server.address());
+  client = memcachedlock::MemcachedClient(server.address(), {.restart_window = test_window});
   bool is_paused = false;
   const auto documents = instance_with([&] {
     server.pause();

@@ -10,7 +10,7 @@ inline bool newcomer_gets(const std::string& list, const std::string& key) {
   bool is_acquired = false;
   sim::Process([&] {
     try {
-      is_acquired = mcl::Lock(mcl::MemcachedClient(list), key).try_lock();
+      is_acquired = mcl::Lock(mcl::MemcachedClient(list, only_pausing), key).try_lock();
     } catch (const mcl::ServersDiffer&) {
     }
   }).join();

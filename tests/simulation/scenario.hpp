@@ -18,6 +18,9 @@
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
 
+/// With these options, a new client waits only for the restart pause.
+inline const mcl::ClientOptions only_pausing{.restart_window = 1'500ms};
+
 namespace sim {
 
 /// Looks at the condition once a millisecond, until it is true. Fails the run after ten minutes.

@@ -12,7 +12,8 @@
 /// The servers have been in use for longer than a restart guard, so they grant all locks at once.
 class ThreeServers : public testing::Test {
  protected:
-  ThreeServers() {
+  explicit ThreeServers(const sim::ServerOptions& of_servers = {})
+      : servers{sim::Server(of_servers), sim::Server(of_servers), sim::Server(of_servers)} {
     const sim::Process first_use([this] {
       mcl::MajorityLock lock(new_client(), "first", {.renew = false});
       lock.lock();

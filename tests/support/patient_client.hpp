@@ -19,9 +19,15 @@ inline constexpr std::chrono::milliseconds limit_of_hangs = std::chrono::seconds
 /// For tests that count requests. A holder with a guard probes its server once a second.
 inline constexpr auto unwatched = memcachedlock::RestartGuard::off;
 
+/// With this `restart_window`, a new client of a new server waits only for the restart pause.
+inline constexpr std::chrono::milliseconds test_window{1500};
+
+/// Replaces the default `restart_window` with test_window.
 inline memcachedlock::MemcachedClient patient_client(std::string_view servers,
                                                      memcachedlock::ClientOptions options = {}) {
   options.connect_timeout = options.operation_timeout = patience;
+  if (options.restart_window == memcachedlock::ClientOptions().restart_window)
+    options.restart_window = test_window;
   return memcachedlock::MemcachedClient(servers, options);
 }
 

@@ -3,8 +3,8 @@
 # MEMCACHEDLOCK_SERVERS, and an empty directory, WORK; both are gone afterwards.
 set -euo pipefail
 WORK=$(mktemp -d)
-export WORK MEMCACHEDLOCK_SERVERS="$WORK/memcached.sock"
-memcached -u root -U 0 -p 0 -s "$MEMCACHEDLOCK_SERVERS" &
+export WORK MEMCACHEDLOCK_SERVERS="$WORK/memcached.sock" MEMCACHEDLOCK_RESTART_WINDOW=1500ms
+memcached -M -u root -U 0 -p 0 -s "$MEMCACHEDLOCK_SERVERS" &
 server=$!
 trap 'kill $server; wait $server 2>/dev/null || true; rm -rf "$WORK"' EXIT
 for _ in $(seq 1000); do

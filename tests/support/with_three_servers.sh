@@ -7,7 +7,7 @@ WORK=$(mktemp -d)
 pids=()
 trap 'exec 2>/dev/null; kill -KILL $(jobs -rp) || true; wait; rm -rf "$WORK"' EXIT
 for name in a b c; do
-  memcached -u root -U 0 -p 0 -s "$WORK/$name.sock" &
+  memcached -M -u root -U 0 -p 0 -s "$WORK/$name.sock" &
   pids+=($!)
 done
 for _ in $(seq 1000); do
@@ -15,4 +15,5 @@ for _ in $(seq 1000); do
   sleep 0.01
 done
 export WORK SERVER_PIDS="${pids[*]}" MEMCACHEDLOCK_SERVERS="$WORK/a.sock,$WORK/b.sock,$WORK/c.sock"
+export MEMCACHEDLOCK_RESTART_WINDOW=1500ms
 "$@"

@@ -61,16 +61,6 @@ TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
 // Fault: the C library gives the stack of an ended thread to a new one, with the state of its
 // resolver. A thread with such a state takes the resolver's lock as it ends, and no fork waits for
 // that. Promise: a look-up leaves no state behind.
-TEST(Resolver, TakesOnlyLoopbackAddressesAndSocketsForThisHost) {
-  for (const char* const local : {"localhost", "127.0.0.1", "127.8.9.10", "[::1]",
-                                  "[0:0:0:0:0:0:0:1]", "/run/memcached.sock"})
-    EXPECT_TRUE(memcachedlock::detail::is_on_this_host(memcachedlock::parse_servers(local).at(0)))
-        << local;
-  for (const char* const remote : {"10.0.0.127", "128.0.0.1", "127.example.org", "[::2]", "locks"})
-    EXPECT_FALSE(memcachedlock::detail::is_on_this_host(memcachedlock::parse_servers(remote).at(0)))
-        << remote;
-}
-
 TEST(Resolver, LeavesNoStateToLaterThreads) {
   for (int round = 0; round < 20; ++round) {
     ASSERT_FALSE(resolve("localhost", 60s).addresses.empty());

@@ -286,7 +286,7 @@ TEST_F(Moving, TheMoverMayDieAfterAnyOfItsRequests) {
     for (sim::Server* server : {&a, &b, &c}) server->ask("flush_all");
     last = {};  // the servers have lost their numbers
     const auto lock_once = [&](const std::string& list, const std::string& other) {
-      mcl::Lock lock(mcl::MemcachedClient(list), moving);
+      mcl::Lock lock(mcl::MemcachedClient(list, only_pausing), moving);
       try {
         ASSERT_TRUE(lock.try_lock());
       } catch (const mcl::ServersDiffer&) {

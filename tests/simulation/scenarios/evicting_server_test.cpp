@@ -1,6 +1,8 @@
-// A fail-closed lock refuses a server that has evicted items.
+// A fail-closed lock checks for evictions, and refuses a server that has evicted items.
+#include <deque>
 #include <memcachedlock/with_lockable.hpp>
 #include <mutex>
+#include <thread>
 
 #include "scenario.hpp"
 #include "support/contains.hpp"
@@ -15,17 +17,13 @@ void do_nothing() {}
 
 class EvictingServer : public ThreeServers {
  protected:
-  /// A running client sees an eviction at its next periodic reading of the server's statistics.
-  static void evict(sim::Server& server) {
-    server.count_eviction();
-    sim::sleep(21s);
-  }
+  EvictingServer() : ThreeServers({.allows_evictions = true}) {}
 
   const std::string key = key_at(servers[0]);
 };
 
 TEST_F(EvictingServer, IsRefusedAndKeepsNoEntry) {
-  evict(servers[0]);
+  servers[0].evict();
   const std::string error = message_of<mcl::ServerError>(mcl::with_lock(client, key, do_nothing));
   for (const char* const part :
        {"has evicted items", "-M", "ClientOptions::best_effort", "MEMCACHEDLOCK_BEST_EFFORT=on"})
@@ -37,7 +35,7 @@ TEST_F(EvictingServer, IsRefusedAndKeepsNoEntry) {
 
 TEST_F(EvictingServer, LetsAHolderRenewReenterAndReleaseButRefusesAWaiter) {
   const auto holder = mcl::with_rlock(client, key, [&] {
-    evict(servers[0]);
+    servers[0].evict();
     sim::Process([&] {
       const auto waiter = mcl::with_lock(new_client(), key, do_nothing);
       EXPECT_THROW(waiter(), mcl::ServerError);
@@ -49,7 +47,7 @@ TEST_F(EvictingServer, LetsAHolderRenewReenterAndReleaseButRefusesAWaiter) {
 }
 
 TEST_F(EvictingServer, ServesFailOpenLocksButNoFailClosedHoldInside) {
-  evict(servers[0]);
+  servers[0].evict();
   mcl::RLock fail_open(client, key, {.on_unavailable = mcl::OnUnavailable::proceed});
   fail_open.lock();
   EXPECT_EQ(fail_open.release(), mcl::Release::released);
@@ -60,12 +58,12 @@ TEST_F(EvictingServer, ServesFailOpenLocksButNoFailClosedHoldInside) {
 }
 
 TEST_F(EvictingServer, ServesBestEffortClients) {
-  evict(servers[0]);
+  servers[0].evict();
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(list, {.best_effort = true}), key).try_lock());
 }
 
 TEST_F(EvictingServer, IsUsedAgainAfterARestart) {
-  evict(servers[0]);
+  servers[0].evict();
   const auto call = mcl::with_lock(client, key, do_nothing);
   EXPECT_THROW(call(), mcl::ServerError);
   servers[0].restart();
@@ -73,7 +71,7 @@ TEST_F(EvictingServer, IsUsedAgainAfterARestart) {
 }
 
 TEST_F(EvictingServer, IsRefusedDuringTheRestartGuard) {
-  evict(servers[0]);
+  servers[0].evict();
   servers[0].ask("flush_all");
   mcl::Lock lock(client, key);
   EXPECT_THROW((void)lock.try_lock(), mcl::ServerError);
@@ -85,13 +83,13 @@ TEST_F(EvictingServer, IsRefusedDuringTheRestartGuard) {
 
 TEST_F(EvictingServer, IsRefusedOnEitherSideOfAServerListChange) {
   for (const bool is_next_evicting : {false, true}) {
-    sim::Server current;
-    sim::Server next;
+    sim::Server current({.allows_evictions = true});
+    sim::Server next({.allows_evictions = true});
     const mcl::MemcachedClient own(current.address());
     const auto call = mcl::with_lock(own, "key", do_nothing);
     call();
     (void)mcl::move_servers(own, next.address(), {.part = mcl::MoveOptions::Part::begin});
-    evict(is_next_evicting ? next : current);
+    (is_next_evicting ? next : current).evict();
     EXPECT_TRUE(contains(message_of<mcl::ServerError>(call), "has evicted items"));
   }
 }
@@ -99,28 +97,159 @@ TEST_F(EvictingServer, IsRefusedOnEitherSideOfAServerListChange) {
 TEST_F(EvictingServer, DegradesTheQuorumWithAWarning) {
   mcl::MajorityLock lock(new_client(), key);
   const std::lock_guard held(lock);
-  evict(servers[2]);
-  sim::sleep(20s);
+  servers[2].evict();
+  sim::sleep(41s);
   EXPECT_TRUE(contains(sim::standard_error(), "cannot survive another failure"));
   EXPECT_TRUE(contains(sim::standard_error(), servers[2].address() + " has evicted items"));
 }
 
 TEST_F(EvictingServer, DoesNotCountTowardAQuorum) {
   const auto call = mcl::with_lock(client, key, do_nothing, {.majority = true});
-  evict(servers[0]);
+  servers[0].evict();
   EXPECT_NO_THROW(call());
-  evict(servers[1]);
+  servers[1].evict();
   EXPECT_TRUE(contains(message_of<mcl::ServerError>(call), "has evicted items"));
 }
 
 TEST_F(EvictingServer, LeavesAMajorityLockBlockedByTheRestartGuardOfAnother) {
-  evict(servers[0]);
+  servers[0].evict();
   servers[1].restart();
   mcl::MajorityLock lock(client, key);
   const auto the_lock = [&](const std::string&) -> mcl::MajorityLock& { return lock; };
   const std::string error =
       message_of<mcl::RestartGuardTimeout>(mcl::with_lockable(the_lock, key, do_nothing, 2s));
   EXPECT_TRUE(contains(error, servers[1].address()));
+}
+
+TEST_F(EvictingServer, RefusesARunningClientTheLockThatWasJustEvicted) {
+  for (const std::size_t at : {0U, 1U}) {
+    if (at == 1) servers[at].hide_settings();
+    const std::string held = key_at(servers[at]);
+    mcl::with_lock(client, held, do_nothing)();
+    const sim::Process holder = hold_elsewhere(held, 1h);
+    servers[at].evict("memcachedlock:" + held);
+    EXPECT_THROW((void)mcl::Lock(client, held).try_lock(), mcl::ServerError);
+    holder.kill();
+  }
+}
+
+TEST_F(EvictingServer, StaysRefusedAfterItsStatisticsAreReset) {
+  const auto call = mcl::with_lock(client, key, do_nothing);
+  servers[0].evict();
+  EXPECT_THROW(call(), mcl::ServerError);
+  servers[0].ask("stats reset");
+  sim::sleep(1min);
+  EXPECT_THROW(call(), mcl::ServerError);
+}
+
+TEST_F(EvictingServer, RevealsAFlushThatTheMetadataSurvives) {
+  mcl::with_lock(client, key, do_nothing)();
+  sim::sleep(100ms);
+  servers[0].flush_except("memcachedlock:^server");
+  EXPECT_FALSE(mcl::Lock(client, key).try_lock());
+}
+
+TEST_F(EvictingServer, GrantsNothingIfItRestartsBeforeTheCheck) {
+  mcl::with_lock(client, key, do_nothing)();
+  sim::sleep(100ms);
+  servers[0].host().lag = 100ms;
+  const std::jthread restarter([&] {
+    sim::await([&] { return !servers[0].get("memcachedlock:" + key).empty(); });
+    sim::sleep(10ms);
+    servers[0].restart();
+  });
+  EXPECT_FALSE(mcl::Lock(client, key).try_lock());
+}
+
+/// Counts the `stats` requests that one server receives while `action` runs.
+template <class Action>
+int checks_during(sim::Server& server, const Action& action) {
+  int checks = 0;
+  server.after_command = [&](std::string_view command, std::string_view /*key*/) {
+    if (command == "stats") ++checks;
+  };
+  action();
+  server.after_command = nullptr;
+  return checks;
+}
+
+class EvictionCheck : public testing::Test {
+ protected:
+  /// The first calls open connections and read the server's clock, which also takes `stats`.
+  template <class Action>
+  int checks_of(const Action& action) {
+    action();
+    sim::sleep(2s);
+    action();
+    return checks_during(server, action);
+  }
+  /// Returns an action in which each of 8 threads locks the key `key_of(thread)` 10 times.
+  template <class KeyOf>
+  auto in_threads(KeyOf key_of) {
+    return [this, key_of] {
+      std::deque<std::jthread> threads;
+      for (int thread = 0; thread < 8; ++thread) {
+        threads.emplace_back([this, own_key = key_of(thread)] {
+          for (int call = 0; call < 10; ++call)
+            mcl::with_lock(client, own_key, [] { sim::sleep(1ms); })();
+        });
+      }
+    };
+  }
+
+  sim::Server server{{.allows_evictions = true}};
+  const mcl::MemcachedClient client{server.address()};
+};
+
+TEST_F(EvictionCheck, TakesOneRequestPerLockOrSet) {
+  EXPECT_EQ(checks_of(mcl::with_lock(client, "key", do_nothing)), 1);
+  mcl::LockSet set(client, {"a", "b", "c", "d", "e", "f"});
+  EXPECT_EQ(checks_of([&] { const std::lock_guard held(set); }), 1);
+}
+
+TEST_F(EvictionCheck, IsSharedByConcurrentThreads) {
+  server.host().lag = 10ms;
+  EXPECT_LT(checks_of(in_threads([](int thread) { return std::to_string(thread); })), 40);
+}
+
+TEST_F(EvictionCheck, IsNotRepeatedAfterAHandoffBetweenThreads) {
+  EXPECT_LT(checks_of(in_threads([](int /*thread*/) { return std::string("key"); })), 20);
+}
+
+TEST_F(EvictionCheck, IsMadeOncePerEnclosingFailOpenLease) {
+  const auto reenter = [&] {
+    for (int call = 0; call < 10; ++call) mcl::with_rlock(client, "key", do_nothing)();
+  };
+  EXPECT_EQ(checks_of(mcl::with_zlock<Conflict>(client, "key", reenter)), 1);
+}
+
+TEST_F(EvictionCheck, IsSkippedByFailOpenLocksAndBestEffortClients) {
+  EXPECT_EQ(checks_of(mcl::with_zlock<Conflict>(client, "key", do_nothing)), 0);
+  const mcl::MemcachedClient best_effort(server.address(), {.best_effort = true});
+  EXPECT_EQ(checks_of(mcl::with_lock(best_effort, "other", do_nothing)), 0);
+}
+
+TEST_F(EvictionCheck, EndsOnceTheSettingsAreAnswered) {
+  sim::Server stalling;
+  const auto call =
+      mcl::with_lock(mcl::MemcachedClient(stalling.address(), only_pausing), "key", do_nothing);
+  stalling.after_command = [](std::string_view /*command*/, std::string_view argument) {
+    if (argument == "settings") sim::sleep(1min);
+  };
+  call();
+  stalling.after_command = nullptr;
+  sim::sleep(2min);
+  call();
+  EXPECT_EQ(checks_during(stalling, call), 0);
+}
+
+TEST_F(EvictionCheck, IsSkippedAtAServerThatCannotEvict) {
+  sim::Server dedicated;
+  const auto call = mcl::with_lock(mcl::MemcachedClient(dedicated.address()), "key", do_nothing);
+  call();
+  sim::sleep(2s);
+  call();
+  EXPECT_EQ(checks_during(dedicated, call), 0);
 }
 
 }  // namespace

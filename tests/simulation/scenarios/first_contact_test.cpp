@@ -52,13 +52,13 @@ TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
   for (sim::Server& server : std::span(servers).first(static_cast<std::size_t>(GetParam()))) {
     server.restart();
   }
-  sim::sleep(1min);  // so that no client pauses
+  sim::sleep(1min);  // so that clients wait only for the pause
   servers.back().after_command = [](auto /*command*/, auto /*key*/) { sim::sleep(2ms); };
   std::deque<sim::Process> clients;
   for (int number = 0; number < 24; ++number) {
     clients.emplace_back([&, number] {
       mcl::Lock lock(mcl::MemcachedClient(list), "key" + std::to_string(number));
-      EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 500ms));
+      EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 2s));
     });
     sim::sleep(sim::between(100us, 8ms));
   }

@@ -194,6 +194,7 @@ TEST_P(HotKey, ANestedLockReentersAfterAWaitWithoutARequestAndKeepsItsTimeout) {
   sim::Time entered_at = sim::never;
   sim::Process([&] {
     const Client client = new_client();
+    warm_up(client);  // The first fail-closed lock asks whether the server can evict.
     zlocked({.timeout = 1s})(client, [&] {
       mcl::RLock inner(client, "key", {.timeout = 300ms});
       server.pause(100ms);

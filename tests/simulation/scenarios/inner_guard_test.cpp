@@ -14,7 +14,8 @@ namespace {
 class InnerGuard : public testing::TestWithParam<int> {
  protected:
   [[nodiscard]] mcl::MemcachedClient new_client() const {
-    return mcl::MemcachedClient(server.address(), {.observer = std::make_shared<Recorder>()});
+    return mcl::MemcachedClient(server.address(), {.restart_window = only_pausing.restart_window,
+                                                   .observer = std::make_shared<Recorder>()});
   }
   void write(const mcl::MemcachedClient& through, sim::Time length) {
     const auto strict = mcl::with_rlock(through, "key", [&] {
@@ -89,7 +90,7 @@ TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
   mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
   outer.lock();
   EXPECT_GT(sim::time_of(mcl::with_rlock(
-                client, "key", [] {}, 1s)),
+                client, "key", [] {}, 30s)),
             29s);
   EXPECT_TRUE(outer.owns_lock());
 }
@@ -211,7 +212,7 @@ TEST_P(InnerGuard, LetsATryLockSitThePauseOut) {
   for (auto begin = 1'440ms; begin < 1'500ms; begin += 2ms) {
     sim::Server started;
     started.restart();
-    const mcl::MemcachedClient own(started.address());
+    const mcl::MemcachedClient own(started.address(), only_pausing);
     mcl::with_zlock<Conflict>(own, "other", [] {})();
     sim::sleep(begin);
     const auto outer = [&] { EXPECT_TRUE(mcl::RLock(own, "key").try_lock()); };
@@ -268,7 +269,7 @@ TEST_P(InnerGuardAtOneServer, CostsNoKeyOfTheSetWheneverTheFlushComes) {
 TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
   flush();
   const auto request = [&] {
-    const mcl::MemcachedClient own = new_client();
+    const mcl::MemcachedClient own(list, only_pausing);
     const auto inner = mcl::with_rlock(own, guarded, [] {});
     const auto middle = [&] {
       if (sim::chance(0.3)) return mcl::with_rlock(own, after, inner)();

@@ -102,7 +102,7 @@ TYPED_TEST(EveryLock, LostIsStoppedBeforeTheLeaseRunsOut) {
     lost_at = sim::now();
   });
   sim::sleep(30s);
-  EXPECT_TRUE(sim::is_within(end - lost_at, 499ms, 501ms));
+  EXPECT_TRUE(sim::is_within(end - lost_at, 498ms, 501ms));  // remaining() rounds down
   EXPECT_TRUE(lock.lost().stop_requested());
   EXPECT_FALSE(lock.owns_lock());
   EXPECT_EQ(lock.release(), mcl::Release::lost);

@@ -94,6 +94,7 @@ sim::Time time_until(const std::stop_token& lost) {
 }
 
 TEST_F(Majority, IsTriedTimedAndReleased) {
+  for (sim::Server& server : servers) server.restart();
   mcl::MajorityLock lock(client, "key");
   EXPECT_FALSE(lock.try_lock()) << "the servers may have lost locks just before";
   ASSERT_TRUE(lock.try_lock_for(1min));

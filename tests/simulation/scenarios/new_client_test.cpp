@@ -17,7 +17,7 @@ sim::Time time_of_first_lock(const sim::Server& server, const mcl::LockOptions& 
 
 class NewClient : public testing::Test {
  protected:
-  sim::Server server{{.ip = "10.0.0.1"}};
+  sim::Server server{{.ip = sim::chance(0.5) ? "10.0.0.1" : "127.0.0.1", .is_unused = true}};
 };
 
 TEST_F(NewClient, WaitsForAHolderThatIsCutOffFromTheRestartedServer) {
@@ -42,7 +42,8 @@ TEST_F(NewClient, WaitsOnlyUntilTheServerHasRunForTheWindow) {
   EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 10s, 12'500ms));
 }
 
-TEST_F(NewClient, DoesNotWaitAtAServerThatHasRunForLonger) {
+TEST_F(NewClient, OnlyPausesAtTheFirstUseOfAServerThatHasRunForLonger) {
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 1'500ms, 1'600ms));
   EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 0s, 50ms));
 }
 
@@ -58,13 +59,13 @@ TEST_F(NewClient, CountsFromAFlushThatTheStatisticsNoLongerShow) {
 TEST_F(NewClient, DoesNotWaitForAnOldFlushAfterAnotherClientsFirstLock) {
   (void)server.ask("flush_all");
   sim::sleep(5min);
-  for (int client = 0; client < 2; ++client)
-    EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 0s, 50ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 1'500ms, 1'600ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 0s, 50ms));
 }
 
 // memcached -F counts a rejected flush in `cmd_flush`, but leaves `oldest` at 0. With flushes
 // enabled, the same figures can also mean that a flush has run.
-TEST(NewClientAfterACountedFlush, PausesOnlyIfTheServerAllowsFlushes) {
+TEST(NewClientAfterACountedFlush, WaitsOnlyIfTheServerAllowsFlushes) {
   for (const std::string enabled : {"no", "yes"}) {
     const sim::Server server;
     (void)server.ask("flush_all");
@@ -76,7 +77,7 @@ TEST(NewClientAfterACountedFlush, PausesOnlyIfTheServerAllowsFlushes) {
     });
     const mcl::MemcachedClient client(proxy.address());
     const sim::Time wait = sim::time_of(mcl::with_lock(client, "key", do_nothing));
-    EXPECT_EQ(wait > 1s, enabled == "yes") << enabled;
+    EXPECT_EQ(wait > 2s, enabled == "yes") << enabled;
   }
 }
 
@@ -112,26 +113,38 @@ TEST_F(NewClient, SitsOutAPauseThatOutlastsTheWindow) {
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(server.address()), "key").try_lock());
 }
 
-TEST_F(NewClient, SendsNoFurtherCommandOnceTheMetadataIsOlderThanTheWindow) {
-  const auto commands_of_first_lock = [](sim::Server& used) {
-    (void)time_of_first_lock(used);
-    sim::sleep(1min);
-    int commands = 0;
-    used.after_command = [&](std::string_view /*command*/, std::string_view /*key*/) {
-      ++commands;
-    };
-    (void)time_of_first_lock(used);
-    sim::sleep(100ms);
-    used.after_command = nullptr;
-    return commands;
+TEST_F(NewClient, DoesNotAskForTheLastFlushOnceTheMetadataIsOlderThanTheWindow) {
+  const mcl::LockOptions fail_open{.on_unavailable = mcl::OnUnavailable::proceed};
+  (void)time_of_first_lock(server);
+  sim::sleep(1min);
+  server.after_command = [](std::string_view /*command*/, std::string_view argument) {
+    EXPECT_NE(argument, "settings");
   };
-  sim::Server local;
-  EXPECT_EQ(commands_of_first_lock(server), commands_of_first_lock(local));
+  (void)time_of_first_lock(server, fail_open);
 }
 
-TEST_F(NewClient, WaitsOnlyForThePauseAtALoopbackAddress) {
+TEST_F(NewClient, WaitsForTheWindowAtALoopbackAddressAndSaysHowToShortenIt) {
   const sim::Server local({.ip = "127.0.0.2", .is_new = true});
-  EXPECT_TRUE(sim::is_within(time_of_first_lock(local), 1'500ms, 1'600ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(local), 30s, 31s));
+  EXPECT_TRUE(contains(sim::standard_error(), "set MEMCACHEDLOCK_RESTART_WINDOW"));
+}
+
+TEST_F(NewClient, GetsNoAdviceOnTheWindowIfItsGuardLastsForALease) {
+  (void)time_of_first_lock(server, {.restart_guard = mcl::RestartGuard::strict});
+  EXPECT_TRUE(contains(sim::standard_error(), "the restart guard delays"));
+  EXPECT_FALSE(contains(sim::standard_error(), "MEMCACHEDLOCK_RESTART_WINDOW"));
+}
+
+TEST_F(NewClient, LetsAHealthyHolderReclaimItsLockAtAStandby) {
+  sim::Server primary;
+  mcl::Lock held(mcl::MemcachedClient(primary.address()), "key");
+  held.lock();
+  primary.stop();
+  const sim::Server standby({.port = primary.port(), .is_unused = true});
+  sim::Process([&] {
+    EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(standby.address()), "key").try_lock());
+  }).join();
+  EXPECT_EQ(held.release(), mcl::Release::released);
 }
 
 }  // namespace

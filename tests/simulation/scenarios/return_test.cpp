@@ -19,7 +19,7 @@ class Return : public testing::Test {
   [[nodiscard]] bool newcomer_gets(const std::string& key,
                                    const mcl::LockOptions& options = {}) const {
     bool got = false;
-    sim::Process([&] { got = mcl::Lock(client(), key, options).try_lock(); }).join();
+    sim::Process([&] { got = mcl::Lock(client(only_pausing), key, options).try_lock(); }).join();
     return got;
   }
   /// Returns a process that holds the key by now. Once `is_done`, it releases the key.
@@ -316,6 +316,10 @@ TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
 class Pause : public Return {
  protected:
   Pause() { server.restart(); }
+  [[nodiscard]] mcl::MemcachedClient client(
+      const mcl::ClientOptions& options = only_pausing) const {
+    return Return::client(options);
+  }
 };
 
 TEST_F(Pause, IsSatOutByShortLimits) {
@@ -354,11 +358,6 @@ TEST_F(Pause, EndsForAllWithTheFirstGrant) {
 TEST_F(Pause, EndsSoonAfterTheFirstUse) {
   EXPECT_TRUE(newcomer_gets("key", {.restart_guard = mcl::RestartGuard::off}));
   sim::sleep(7s);
-  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
-}
-
-TEST_F(Pause, IsNotNeededAtAServerThatHasRunForLong) {
-  sim::sleep(1min);
   EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
 }
 

@@ -262,16 +262,16 @@ TEST_F(SetAtThreeServers, NeedsOnlyAMajorityForAMinimumLockTime) {
 
 class FlushedServer : public testing::TestWithParam<mcl::Protocol> {
  protected:
+  [[nodiscard]] mcl::Lock new_lock() const {
+    return mcl::Lock(mcl::MemcachedClient(server.address(), {.protocol = GetParam()}), "key");
+  }
   [[nodiscard]] bool newcomer_locks() const {
     bool is_held = false;
-    sim::Process([&] {
-      const mcl::MemcachedClient client(server.address(), {.protocol = GetParam()});
-      is_held = mcl::Lock(client, "key").try_lock();
-    }).join();
+    sim::Process([&] { is_held = new_lock().try_lock(); }).join();
     return is_held;
   }
   [[nodiscard]] sim::Time time_of_first_lock() const {
-    return sim::time_of([&] { EXPECT_TRUE(newcomer_locks()); });
+    return sim::time_of([&] { lock_once(new_lock()); });
   }
 
   sim::Server server;
@@ -286,30 +286,30 @@ TEST_P(FlushedServer, KeepsItsHolderOverAResetOfItsStatistics) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
-TEST_P(FlushedServer, PausesWithinAMinute) {
+TEST_P(FlushedServer, IsGuardedWithinTheWindow) {
   server.ask("flush_all");
-  sim::sleep(58s);
-  EXPECT_GT(time_of_first_lock(), 1s);
+  sim::sleep(25s);
+  EXPECT_GT(time_of_first_lock(), 5s);
 }
 
-TEST_P(FlushedServer, DoesNotPauseAfterAMinute) {
+TEST_P(FlushedServer, IsNotGuardedAfterTheWindow) {
   server.ask("flush_all");
-  sim::sleep(63s);
-  EXPECT_LT(time_of_first_lock(), 100ms);
+  sim::sleep(35s);
+  EXPECT_LT(time_of_first_lock(), 2s);
 }
 
-TEST_P(FlushedServer, PausesIfItHidesTheTimeOfTheFlush) {
+TEST_P(FlushedServer, IsGuardedIfItHidesTheTimeOfTheFlush) {
   server.hide_settings();
   server.ask("flush_all");
   sim::sleep(63s);
-  EXPECT_GT(time_of_first_lock(), 1s);
+  EXPECT_GT(time_of_first_lock(), 25s);
 }
 
 TEST_P(FlushedServer, IsPresumedIfItsSettingsAreNotAnswered) {
   server.after_command = [](std::string_view command, std::string_view which) {
     if (command == "stats" && which == "settings") sim::sleep(1min);
   };
-  EXPECT_TRUE(sim::is_within(time_of_first_lock(), 2s, 3s));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(), 25s, 33s));
 }
 
 TEST_P(FlushedServer, IsNotPresumedIfOnlyItsSettingsAreHidden) {

@@ -10,7 +10,7 @@ namespace {
 /// Returns the fencing token that a new client gets.
 mcl::FencingToken next_token(const std::string& servers, const std::string& key,
                              const mcl::LockOptions& options = {}) {
-  mcl::RLock lock(mcl::MemcachedClient(servers), key, options);
+  mcl::RLock lock(mcl::MemcachedClient(servers, only_pausing), key, options);
   lock.lock();
   const mcl::FencingToken token = lock.fencing_token();
   EXPECT_EQ(lock.release(), mcl::Release::released);
@@ -164,13 +164,13 @@ TEST_F(Tokens, AreMadeFromNoNumberThatOnlyOneServerHas) {
   (void)next_token(old_list, key);
   restart(staying);
   restart(leaving);
-  sim::sleep(1min);  // so that no client pauses
+  sim::sleep(1min);
   staying.after_command = [](std::string_view command, std::string_view item) {
     if (command == "add" && item.ends_with("^server")) sim::sleep(500ms);
   };
   const sim::Process slow([&] { (void)next_token(old_list, key); });
   sim::await([&] { return number_at(staying) != 0; });
-  (void)next_token(old_list, key_at(leaving, ahead));
+  (void)next_token(old_list, key_at(leaving, ahead), {.restart_guard = mcl::RestartGuard::off});
   const std::uint64_t before = number_at(ahead);
   while (number_at(ahead) == before && number_at(leaving) == before) {
     ASSERT_TRUE(slow.is_alive());

@@ -340,7 +340,7 @@ TEST_F(Warnings, TakeNoOtherWaitForASelfWait) {
 }
 
 TEST_F(Warnings, NameARestartGuard) {
-  EXPECT_TRUE(contains(at_first_use, "the restart guard delays \"first\" for up to 3"));
+  EXPECT_TRUE(contains(at_first_use, "the restart guard delays \"first\" for up to "));
   EXPECT_EQ(std::ranges::count(at_first_use, '\n'), 1);
   const auto write = mcl::with_lock(
       plain, [&] { return key_at(servers[0]); }, [] {});

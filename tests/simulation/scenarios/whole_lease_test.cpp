@@ -119,6 +119,7 @@ TEST_F(WholeLease, ThatCannotBeMadeLeavesTheOuterLevelItsLease) {
   const std::string key = key_at(servers[0]);
   mcl::ZLock<Conflict> outer(client, key, {.timeout = 10s});
   mcl::RLock inner(client, key);
+  mcl::with_lock(client, key, [] {})();  // learns that the server cannot evict
   outer.lock();
 
   servers[0].pause(2s);

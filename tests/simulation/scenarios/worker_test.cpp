@@ -206,7 +206,7 @@ TEST_F(Worker, WaitsForMemcachedFromTheBeginning) {
   sim::sleep(9'500ms);
   EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 10);
   server.start();
-  sim::sleep(2'050ms);  // its next try, and the pause at a server that has just started
+  sim::sleep(31s);  // its next try, and the guard at a server that has just started
   EXPECT_TRUE(worker.is_leader());
 }
 

@@ -34,7 +34,8 @@ void Server::start() {
       .pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
       .time = host_.clock.since_1970() / 1s,
       .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
-      .initial_uptime = store_ == nullptr && !options_.is_new ? 60 : 0});
+      .initial_uptime = store_ == nullptr && !options_.is_new ? 60 : 0,
+      .allows_evictions = options_.allows_evictions});
   const auto listener = std::make_shared<TcpSocket>(host_);
   const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
   if (listener->bind(local) != 0) fail("{} is in use", address());
@@ -42,7 +43,10 @@ void Server::start() {
   start_thread(*process_, [this, listener] { run_main_thread(*listener); });
 }
 
-void Server::stop() { kill(*process_); }
+void Server::stop() {
+  kill(*process_);
+  options_.is_unused = true;
+}
 
 void Server::power_off() {
   note("{} loses its power", host_.name);
@@ -99,10 +103,11 @@ void Server::serve(TcpSocket& connection) {
   }
 }
 
-std::string Server::execute(memcachedlock::model::Session& session, std::string& input) const {
+std::string Server::execute(memcachedlock::model::Session& session, std::string& input) {
   session.receive(std::exchange(input, {}));
   while (const auto done = session.advance()) {
     if (!done->result.empty()) note("{} {}: {}", done->command, done->key, done->result);
+    if (done->key.ends_with("^server")) backdate_first_metadata(std::string(done->key));
     if (const auto hook = after_command) hook(done->command, done->key);
     if (chance(faults.server_yield)) sleep(between(1us, 2 * faults.latency));
     if (chance(faults.server_stall)) {
@@ -113,9 +118,32 @@ std::string Server::execute(memcachedlock::model::Session& session, std::string&
   return session.take_output();
 }
 
+void Server::backdate_first_metadata(const std::string& item) {
+  memcachedlock::model::Item* const metadata = store_->peek(item);
+  if (options_.is_unused || metadata == nullptr || !backdated_items_.insert(item).second) return;
+  // The fifth word is the time at which the metadata was created.
+  std::string& value = metadata->value;
+  std::size_t start = 0;
+  for (int word = 0; word < 4; ++word) start = value.find(' ', start) + 1;
+  const std::int64_t now = std::stoll(store_->statistics().at("time"));
+  value.replace(start, value.find(' ', start) - start, std::to_string(now - 2));
+}
+
 void Server::hide_settings() { store_->hide_settings(); }
 
-void Server::count_eviction() { store_->count("evictions"); }
+void Server::evict(const std::string& item) {
+  if (!options_.allows_evictions) fail("{} runs with -M", host_.name);
+  note("{} evicts {}", host_.name, item);
+  (void)store_->remove(item);
+  store_->count("evictions");
+}
+
+void Server::flush_except(const std::string& item) {
+  const memcachedlock::model::Item survivor = *store_->peek(item);
+  (void)ask("flush_all");
+  (void)store_->write({.key = item});
+  *store_->peek(item) = survivor;
+}
 
 void Server::delay_after(std::string command, Time length) {
   after_command = [this, wanted = std::move(command), length](auto done, auto /*key*/) {

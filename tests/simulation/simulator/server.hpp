@@ -5,6 +5,7 @@
 #include <functional>
 #include <initializer_list>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -24,7 +25,11 @@ struct ServerOptions {
   int port = 0;  ///< 0: a new one.
   Clock clock = {};
   bool is_in_container = false;  ///< Its process id is 1 at each start.
-  bool is_new = false;  ///< Otherwise it has run for a minute at first, so clients do not pause.
+  /// Otherwise it has run for a minute at first, so new clients do not wait for the restart guard.
+  bool is_new = false;
+  /// Otherwise its first metadata is backdated, so that the restart pause is already over.
+  bool is_unused = is_new;
+  bool allows_evictions = false;  ///< It runs without -M.
 };
 
 /// Starts in the constructor. It speaks the text and the binary protocol.
@@ -62,8 +67,10 @@ class Server {
   bool is_full = false;
   /// Refuses `stats settings` until the next start, as some managed services do.
   void hide_settings();
-  /// Reports an eviction in `stats`, as if another application's item had been evicted.
-  void count_eviction();
+  /// Evicts an item, which by default belongs to another application.
+  void evict(const std::string& item = {});
+  /// Flushes all other items, because `flush_all` can miss an item that was just used.
+  void flush_except(const std::string& item);
   /// Delays the connection that next sends this command, just after it.
   void delay_after(std::string command, Time length);
   /// Blocks until the server begins on a request, so that a fault can strike just then.
@@ -81,13 +88,15 @@ class Server {
  private:
   void run_main_thread(TcpSocket& listener);
   void serve(TcpSocket& connection);
-  std::string execute(memcachedlock::model::Session& session, std::string& input) const;
+  std::string execute(memcachedlock::model::Session& session, std::string& input);
+  void backdate_first_metadata(const std::string& item);
 
   ServerOptions options_;
   Host& host_;
   ProcessState* process_ = nullptr;
   std::shared_ptr<memcachedlock::model::Store> store_;
   int starts_ = 0;
+  std::set<std::string> backdated_items_;
 };
 
 }  // namespace sim

@@ -28,7 +28,10 @@ sim::Clock draw_clock(const Plan& plan, sim::Role role) {
   return clock;
 }
 
-Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names), is_remote_(plan.is_remote) {
+Fleet::Fleet(const Plan& plan)
+    : has_names_(plan.has_names),
+      is_remote_(plan.is_remote),
+      allows_evictions_(plan.allows_evictions) {
   for (std::size_t at = 0; at <= plan.servers; ++at) {
     servers_.push_back(&add(draw_clock(plan, sim::Role::server), /*is_new=*/false));
     publish_name(at);
@@ -46,7 +49,8 @@ sim::Server& Fleet::add(sim::Clock clock, bool is_new) {
                                               .port = 11'211,
                                               .clock = clock,
                                               .is_in_container = sim::chance(0.3),
-                                              .is_new = is_new});
+                                              .is_new = is_new,
+                                              .allows_evictions = allows_evictions_});
 }
 
 std::string Fleet::address(std::size_t at) const {

@@ -49,6 +49,7 @@ class Fleet {
 
   const bool has_names_;
   const bool is_remote_;
+  const bool allows_evictions_;
   std::deque<sim::Server> all_;
   std::vector<sim::Server*> servers_;
   std::map<std::size_t, std::string> homes_;  // of the keys that stay at one server

@@ -175,9 +175,8 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
 }
 
 /// A server that has lost its memory grants the lock at once to a client without a restart guard.
-/// With RestartGuard::known, a client that had not used the server waits for `restart_window`, but
-/// at a loopback address only for the pause. A guard does not protect a longer lease beyond its own
-/// end.
+/// With RestartGuard::known, a client that had not used the server waits for `restart_window`. A
+/// guard does not protect a longer lease beyond its own end.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);

@@ -19,6 +19,7 @@ workload::Plan draw_plan() {
   workload::Plan plan;
   plan.has_names = chance(0.3);
   plan.is_remote = plan.has_names || chance(0.8);
+  plan.allows_evictions = chance(0.3);
   plan.clocks_differ = chance(0.5);
   plan.clocks_use_margin = chance(0.25);
   plan.restart_window = one_of({2'000ms, 8'000ms, 30'000ms, 30'000ms, 90'000ms});
@@ -36,9 +37,7 @@ class NewClients {
     while (promised_ == Time(0)) sim::sleep(100ms);
     sim::sleep(between(1ms, plan_.longest_lease));
 
-    // Only a holder on another host can be cut off, and only a running one can use the pause.
-    if (plan_.is_remote && chance(0.8))
-      chance(0.5) ? sim::partition(&holder.host(), sim::anyone) : holder.pause();
+    if (chance(0.8)) chance(0.5) ? sim::partition(&holder.host(), sim::anyone) : holder.pause();
     erase_locks();
 
     std::deque<sim::Process> processes;
@@ -110,7 +109,7 @@ class NewClients {
   void check_wait(Time asked, mcl::RestartGuard guard) const {
     constexpr Time requests = 200ms;
     Time due = asked + restart_pause;
-    if (guard == mcl::RestartGuard::known && plan_.is_remote) {
+    if (guard == mcl::RestartGuard::known) {
       const Time window = plan_.restart_window + plan_.restart_window / 50;
       const Time start =
           (hides_flush_time_ ? first_asked_ + plan_.clock_slack() : emptied_at_) + 4s;

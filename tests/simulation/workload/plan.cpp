@@ -210,6 +210,7 @@ Plan Plan::draw(std::optional<Weather> weather, BestEffort best_effort) {
                                                           : Weather::rough;
   plan.has_names = uses("host names", 0.15);
   plan.is_remote = plan.has_names || uses("remote addresses", 0.7);
+  plan.allows_evictions = uses("servers without -M", 0.3);
   draw_harmless_faults(plan);
   if (plan.weather == Weather::one_bad_server) draw_server_faults(plan, 0.7);
   if (plan.weather == Weather::restarts) draw_restarts(plan);

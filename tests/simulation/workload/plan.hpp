@@ -63,6 +63,7 @@ struct Plan {
   BestEffort best_effort = BestEffort::none;
   std::size_t servers = 1;  ///< In the first server list.
   bool has_names = false;
+  bool allows_evictions = false;  ///< The servers run without -M.
   bool is_remote = false;      ///< The servers have names, or addresses other than loopback.
   bool has_first_use = false;  ///< No client has used the servers before.
   bool clocks_differ = false;
@@ -110,9 +111,7 @@ struct Plan {
   [[nodiscard]] bool has(Usage usage) const;
   [[nodiscard]] bool has_best_effort() const { return best_effort != BestEffort::none; }
   /// Returns whether RestartGuard::known makes a new client wait for `restart_window`.
-  [[nodiscard]] bool guards_new_clients() const {
-    return is_remote && restart_window > restart_pause;
-  }
+  [[nodiscard]] bool guards_new_clients() const { return restart_window > restart_pause; }
   [[nodiscard]] bool loses_memory() const;
   [[nodiscard]] bool may_miss_answers() const;
   /// Returns the longest lease with which a key is locked.

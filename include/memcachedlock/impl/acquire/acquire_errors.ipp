@@ -85,8 +85,7 @@ void throw_would_deadlock(const RoutedLock& lock) {
 }
 
 void throw_if_server_evicts(const LockSpec& spec, Server& server) {
-  if (spec.options.on_unavailable == OnUnavailable::proceed || !server.clock_reader().has_evicted())
-    return;
+  if (spec.accepts_evictions() || !server.clock_reader().has_evicted()) return;
   throw ServerError(
       fmt::format("{} has evicted items, so it could evict the lock \"{}\" and admit a second "
                   "holder; restart it with -M and dedicate it to locks, or accept that risk with "

@@ -177,10 +177,14 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
   auto* const single_lease =
       spec().is_majority() ? nullptr : static_cast<SingleLease*>(owner_lease.get());
   // An enclosing lock that may run unlocked has accepted a server that this lock must refuse.
-  if (single_lease != nullptr &&
-      owner_lease->spec().options.on_unavailable == OnUnavailable::proceed) {
+  // A check after the start of the enclosing lease also covers all later reentries.
+  if (single_lease != nullptr && owner_lease->spec().accepts_evictions() &&
+      !spec().accepts_evictions()) {
     single_lease->entries().for_each([&](const RenewedEntry& renewed_entry) {
-      throw_if_server_evicts(spec(), renewed_entry.held_entry.lock.server());
+      Server& server = renewed_entry.held_entry.lock.server();
+      server.eviction_check().cover(renewed_entry.held_entry.since,
+                                    server.clock_reader().incarnation(), spec().key.text());
+      throw_if_server_evicts(spec(), server);
     });
   }
 
@@ -324,11 +328,18 @@ void KeyAcquire::warn_of_restart_guard() {
   const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
   if (seconds_left == 0 || std::exchange(has_warned_of_restart_guard_, true)) return;
+  // Any other guard also lasts for a whole lease, so a shorter window alone would not help.
+  const bool is_window_the_cause = spec().options.restart_guard == RestartGuard::known &&
+                                   !spec().is_majority() &&
+                                   routed_lock().server().restart_tracker().is_new_client();
   routed_lock().warn(
       WarningKind::restart_guard,
       "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
-      "restarted or flushed, so no lock is granted until earlier leases have expired",
-      spec().key.text(), seconds_left);
+      "restarted or flushed, so no lock is granted until earlier leases have expired{}",
+      spec().key.text(), seconds_left,
+      is_window_the_cause ? "; for a test server only, set MEMCACHEDLOCK_RESTART_WINDOW or "
+                            "ClientOptions::restart_window to 1500ms"
+                          : "");
 }
 
 void KeyAcquire::warn_of_outage(const std::exception& error) {

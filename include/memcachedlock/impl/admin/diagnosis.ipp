@@ -9,6 +9,7 @@
 #include "../base/text.hpp"
 #include "../cluster/address_checks.hpp"
 #include "../cluster/cluster.hpp"
+#include "../connection/statistics.hpp"
 #include "../net/notification_socket.hpp"
 #include "../net/socket.hpp"
 #include "../platform/process.hpp"
@@ -137,7 +138,7 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   detail::DiagnosisWriter::needs_login(result) =
       text_stat(settings, "auth_enabled_sasl") == "yes" ||
       text_stat(settings, "auth_enabled_ascii") == "yes";
-  result.evictions = numeric_stat(stats, "evictions");
+  result.evictions = detail::count_evictions(stats);
   result.flushes = numeric_stat(stats, "cmd_flush");
   result.out_of_memory = numeric_stat(stats, "store_no_memory");
   result.memory = numeric_stat(stats, "limit_maxbytes");
@@ -320,7 +321,7 @@ Traffic traffic(const MemcachedClient& client, const ServerAddress& address) {
   result.writes = numeric_stat(stats, "cmd_set");
   result.swaps = numeric_stat(stats, "cas_hits");
   result.refused_swaps = numeric_stat(stats, "cas_badval");
-  result.evictions = numeric_stat(stats, "evictions");
+  result.evictions = detail::count_evictions(stats);
   result.uptime = seconds_stat(stats, "uptime");
   return result;
 }

@@ -379,7 +379,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& target, c
       throw_cannot_initialize_list(list, *unresponsive_servers.front(), first_survey.error, key);
 
     // Let only one thread initialize the list while the others wait. All threads synchronize on the
-    // FirstContact of the list's first server rather than that of `target`, because threads with
+    // SingleFlight of the list's first server rather than that of `target`, because threads with
     // different targets would otherwise each initialize all servers.
     list.servers().front()->first_contact().run(
         key.text(), [&] { initialize_all_servers(membership_tracker, key, lease); });

@@ -143,8 +143,8 @@ MemcachedClient& MemcachedClient::operator=(const MemcachedClient& replacement) 
 }
 
 MemcachedClient MemcachedClient::from_environment() {
-  using Settings =
-      std::tuple<std::string, std::string, std::string, std::optional<TlsOptions>, bool>;
+  using Settings = std::tuple<std::string, std::string, std::string, std::optional<TlsOptions>,
+                              bool, std::chrono::milliseconds>;
   struct Clients {
     std::mutex mutex;
     std::vector<std::pair<Settings, MemcachedClient>> by_settings;
@@ -155,8 +155,8 @@ MemcachedClient MemcachedClient::from_environment() {
   Clients& clients = per_process_clients.get();
   const std::string servers = servers_from_environment();
   const ClientOptions options = options_from_environment();
-  const Settings settings{servers, options.sasl_user, options.sasl_password, options.tls,
-                          options.best_effort};
+  const Settings settings{servers,     options.sasl_user,   options.sasl_password,
+                          options.tls, options.best_effort, options.restart_window};
   const std::lock_guard lock(clients.mutex);
   for (const auto& [client_settings, client] : clients.by_settings) {
     if (client_settings == settings) return client;

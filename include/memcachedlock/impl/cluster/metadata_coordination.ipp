@@ -40,11 +40,12 @@ Admission MetadataCoordination::prepare(Server& server, const Key& key, millisec
                                         RestartGuard guard) {
   membership_tracker_.mismatch_cache().throw_if_recent(server, key.text());
   const bool had_mismatch = membership_tracker_.mismatch_cache().has_mismatch(server);
-  if (server.restart_tracker().has_seen_metadata() && !had_mismatch)
+  if (server.restart_tracker().has_current_metadata() && !had_mismatch)
     return apply_restart_guard(server, key, lease, guard);
 
-  // The server is new to this client, or stored a different list last time. Read its metadata
-  // before writing, because an entry could disturb the clients that legitimately use the server.
+  // The server is new to this client, was flushed, or stored a different list last time. Read its
+  // metadata before writing, because an entry could disturb the clients that legitimately use the
+  // server.
   Admission admission = admit(server, key, server.records().read(key), lease, guard);
   if (had_mismatch) membership_tracker_.mismatch_cache().clear();
   return admission;

@@ -53,6 +53,7 @@ struct Snapshot {
   bool is_write_in_doubt = false;
   /// The expiry time, on the server's clock, of the entry that this request appended or extended.
   std::int64_t end = 0;
+  Clock::time_point received_at{};  ///< after the response arrived
 };
 
 /// Returns the server metadata, or null if there is none or this version cannot parse it.

@@ -14,6 +14,8 @@ namespace memcachedlock::detail {
 /// The response to `stats`, as a map from name to value.
 using Statistics = std::map<std::string, std::string, std::less<>>;
 
+[[nodiscard]] std::uint64_t count_evictions(const Statistics& stats);
+
 /// Sets the fields of `reading` that the server reports. Throws Failure if the server is a proxy or
 /// its clock is unusable.
 void fill_in_from_statistics(ClockReading& reading, const Statistics& stats);

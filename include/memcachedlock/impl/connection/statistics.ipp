@@ -8,6 +8,15 @@
 
 namespace memcachedlock::detail {
 
+std::uint64_t count_evictions(const Statistics& stats) {
+  std::uint64_t count = 0;
+  // With extstore, memcached drops the oldest items on disk even if it runs with -M.
+  for (const char* const name : {"evictions", "extstore_objects_evicted"}) {
+    if (stats.contains(name)) count += parse_number<std::uint64_t>(stats.at(name)).value_or(0);
+  }
+  return count;
+}
+
 void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   const auto numeric_stat = [&](const char* name) {
     const auto it = stats.find(name);
@@ -31,7 +40,7 @@ void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   reading.time = numeric_stat("time");
   reading.uptime = numeric_stat("uptime");
   reading.pid = numeric_stat("pid");
-  reading.has_evicted = stats.contains("evictions") && stats.at("evictions") != "0";
+  reading.has_evicted = count_evictions(stats) > 0;
   if (stats.contains("cmd_flush"))
     reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
   if (reading.time - reading.uptime <= expiry_in_the_past) {

@@ -86,6 +86,10 @@ class Contender {
   /// `grant_kind` is reported if a response reveals our grant.
   AttemptResult process_response(Response response, GrantKind grant_kind = GrantKind::polled);
 
+  /// Checks for evictions once per entry of a fail-closed lock. Returns false if the server has
+  /// restarted since `snapshot`, which the check then says nothing about.
+  [[nodiscard]] bool check_for_evictions(const Snapshot& snapshot);
+
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.
   std::optional<Response> write_if_lease_not_valid(const Record& record, const Entry& our_entry,
@@ -137,6 +141,7 @@ class Contender {
   // The record's CAS id just before we last appended our entry. If it is unchanged afterward, the
   // append failed because the item is full.
   std::uint64_t cas_id_before_enqueue_ = 0;
+  std::string eviction_checked_id_;  // the last of our entries that needs no further check
   QueueJoinPolicy queue_join_policy_;
   bool may_delay_join_;  // the acquire may still pause once before it joins
 };

@@ -247,6 +247,11 @@ AttemptResult Contender::process_response(Response response, GrantKind grant_kin
       server.notifier().notify_holders(record, response.snapshot, entry_.id());
     last_action = Action::nothing;
 
+    if (record.includes(entry_.id()) && !check_for_evictions(response.snapshot)) {
+      response = entry_.writer().read_with_metadata();
+      continue;
+    }
+
     // Fast path: we hold the lock. Measure the lease from when our write was sent, because the
     // response may have arrived long after the server started the lease (PROTOCOL.md, "Rules of
     // leases").
@@ -284,6 +289,21 @@ AttemptResult Contender::process_response(Response response, GrantKind grant_kin
                                 "attempt: reduce the number of clients that wait for it",
                                 spec().key.text(), server.name()),
                     spec().key.text(), server.name());
+}
+
+/// The record may have replaced an evicted one, whose holder is still working. One check suffices,
+/// because a later eviction removes our entry too. A waiter makes it when it joins the queue, so
+/// the check does not delay its grant.
+bool Contender::check_for_evictions(const Snapshot& snapshot) {
+  Server& server = routed_lock().server();
+  EvictionCheck& check = server.eviction_check();
+  if (!check.is_needed(snapshot.incarnation) || spec().accepts_evictions() ||
+      eviction_checked_id_ == entry_.id())
+    return true;
+  check.cover(snapshot.received_at, snapshot.incarnation, spec().key.text());
+  if (server.clock_reader().incarnation() != snapshot.incarnation) return false;
+  eviction_checked_id_ = entry_.id();
+  return true;
 }
 
 // When the record shows us as a holder
@@ -567,6 +587,7 @@ AttemptResult Contender::accept_handoff(Handoff handoff) {
   cohort_ = handoff.cohort;
 
   try {
+    if (handoff.is_checked_for_evictions) eviction_checked_id_ = entry_.id();
     return process_response(
         {std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
   } catch (const std::exception& error) {

@@ -118,6 +118,7 @@ Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_reque
   handoff.acquisition_id = acquisition_id;
   handoff.started = Clock::now();
   handoff.lease = lock_request.lease;
+  handoff.is_checked_for_evictions = !held_entry.lock->accepts_evictions();
   RecordWrite write{
       .key = &held_entry.lock->key, .cas = held_entry.cas, .may_be_stored = &was_stored};
   if (held_entry.record.entries.size() == 1) {

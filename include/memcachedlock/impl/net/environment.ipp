@@ -9,10 +9,12 @@
 #include <string>
 #include <string_view>
 
+#include "../base/max_ttl.hpp"
 #include "../base/standard_error.hpp"
 #include "../base/text.hpp"
 #include "../platform/thread_guards.hpp"
 #include "memcachedlock/client_options.hpp"
+#include "memcachedlock/detail/duration.hpp"
 
 namespace memcachedlock {
 
@@ -50,6 +52,18 @@ OnOffSetting checked_on_off_variable(const char* name) {
                                   detail::malformed_setting_hint("it", setting)));
 }
 
+std::optional<std::chrono::milliseconds> restart_window_from_environment() {
+  constexpr const char* name = "MEMCACHEDLOCK_RESTART_WINDOW";
+  const std::string setting = trimmed_env_variable(name);
+  const std::string_view value = detail::strip_setting(setting);
+  if (value.empty()) return std::nullopt;
+  if (const auto window = detail::parse_duration(value); window && *window <= detail::max_ttl)
+    return window;
+  throw InvalidOption(fmt::format(
+      "{} is \"{}\"; it must be a duration of at most 30 days, such as 1500ms or 1min{}", name,
+      detail::redacted_setting(setting), detail::malformed_setting_hint("it", setting)));
+}
+
 }  // namespace
 
 std::optional<TlsOptions> tls_from_environment() {
@@ -85,6 +99,7 @@ ClientOptions options_from_environment() {
   if (!options.sasl_user.empty()) options.protocol = Protocol::binary;
   options.tls = tls_from_environment();
   options.best_effort = checked_on_off_variable("MEMCACHEDLOCK_BEST_EFFORT") == OnOffSetting::on;
+  options.restart_window = restart_window_from_environment().value_or(options.restart_window);
   return options;
 }
 

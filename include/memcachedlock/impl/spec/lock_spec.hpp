@@ -138,6 +138,10 @@ struct LockSpec {
   /// Returns a scope guard that tells the circuit breaker what kind of lock the current thread's
   /// requests are for. Use it for requests that a caller is waiting for.
   [[nodiscard]] ProbingScope breaker_scope() const noexcept { return {cluster, caller()}; }
+  /// Returns whether the lock may be granted by a server that has evicted items.
+  [[nodiscard]] bool accepts_evictions() const noexcept {
+    return options.on_unavailable == OnUnavailable::proceed;
+  }
   /// Returns whether a holder of this lock may reenter it in the mode of `other` without a request.
   [[nodiscard]] bool allows_reentry_as(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;

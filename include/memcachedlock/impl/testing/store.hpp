@@ -22,6 +22,7 @@ struct StartupConfig {
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
   std::int64_t initial_uptime = 0;  ///< Initial uptime, in seconds.
+  bool allows_evictions = false;    ///< Whether `stats settings` reports a server without -M.
 };
 
 enum class StorageVerb { set, add, replace, append, cas };

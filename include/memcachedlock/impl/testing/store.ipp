@@ -77,8 +77,10 @@ std::int64_t Store::uptime() const {
 }
 
 std::map<std::string, std::string> Store::statistics(std::string_view stats_group) const {
-  if (stats_group == "settings" && shows_settings_)
-    return {{"oldest", std::to_string(oldest_setting_)}};
+  if (stats_group == "settings" && shows_settings_) {
+    return {{"evictions", startup_.allows_evictions ? "on" : "off"},
+            {"oldest", std::to_string(oldest_setting_)}};
+  }
   if (!stats_group.empty()) return {};
   std::map<std::string, std::string> stats{{"pid", std::to_string(startup_.pid)},
                                            {"time", std::to_string(time_)},

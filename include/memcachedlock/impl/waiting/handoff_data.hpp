@@ -41,6 +41,8 @@ struct Handoff {
   std::int64_t end = 0;
   /// Whether the write also set the TTL of the memcached item.
   bool did_set_item_ttl = false;
+  /// Whether the previous holder has checked the record for evictions.
+  bool is_checked_for_evictions = false;
   Cohort cohort;
   /// Set if the receiving thread takes over the previous holder's entry in memcached unchanged,
   /// which saves a write. In that case, `server` and `acquisition_id` are the only other fields

@@ -1,4 +1,4 @@
-#include "first_contact.hpp"
+#include "single_flight.hpp"
 
 #include <utility>
 
@@ -8,16 +8,16 @@
 
 namespace memcachedlock::detail {
 
-FirstContact::FirstContact(std::string server, const ClientOptions& options)
+SingleFlight::SingleFlight(std::string server, const ClientOptions& options)
     : server_name_(std::move(server)),
       max_wait_for_other_thread_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
-bool FirstContact::run(const std::string& key, const std::function<void()>& check_server) {
+bool SingleFlight::run(const std::string& key, const std::function<void()>& check_server) {
   const NoCancellation no_cancellation;
   const std::shared_ptr<Call> call = begin_or_await_call(key);
   if (!call) return false;
   struct CallGuard {
-    FirstContact& owner;
+    SingleFlight& owner;
     Call& guarded_call;
     Call outcome = {};
     // The application's observer callback may call fork() while `check_server` runs. The child must
@@ -37,7 +37,7 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& chec
   }
 }
 
-std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std::string& key) {
+std::shared_ptr<SingleFlight::Call> SingleFlight::begin_or_await_call(const std::string& key) {
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other_call = current_call_) {
     // If this thread is already checking the server further up its stack, waiting would deadlock,
@@ -56,7 +56,7 @@ std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std:
   return current_call_ = std::make_shared<Call>();
 }
 
-void FirstContact::end_call(Call& call, Call outcome) noexcept {
+void SingleFlight::end_call(Call& call, Call outcome) noexcept {
   const MutexLock lock(mutex_);
   call = std::move(outcome);
   if (current_call_.get() != &call) return;

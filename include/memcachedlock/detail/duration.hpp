@@ -1,21 +1,27 @@
-#include "cli/duration.hpp"
+// Parses the durations in command-line options and environment variables.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
 
 #include <algorithm>
 #include <array>
-#include <charconv>
+#include <chrono>
 #include <cmath>
+#include <locale>
+#include <optional>
+#include <sstream>
+#include <string>
+#include <string_view>
 
-namespace memcachedlock::cli {
+namespace memcachedlock::detail {
 
-namespace {
-
-struct Unit {
+struct DurationUnit {
   double milliseconds;
   std::array<std::string_view, 5> names;
 };
 
 // Uppercase units are rejected because they are ambiguous: systemd reads "1M" as one month.
-constexpr std::array<Unit, 6> duration_units{{
+inline constexpr std::array<DurationUnit, 6> duration_units{{
     {1, {"ms", "msec", "msecs", "millisecond", "milliseconds"}},
     {1'000, {"s", "sec", "secs", "second", "seconds"}},
     {60'000, {"m", "min", "mins", "minute", "minutes"}},
@@ -26,38 +32,40 @@ constexpr std::array<Unit, 6> duration_units{{
 
 /// Consumes and returns the longest prefix of `text` that consists of characters in
 /// `allowed_chars`. Also skips any whitespace after that prefix.
-std::string_view consume_prefix(std::string_view& text, std::string_view allowed_chars) {
+inline std::string_view consume_prefix(std::string_view& text, std::string_view allowed_chars) {
   const std::string_view prefix = text.substr(0, text.find_first_not_of(allowed_chars));
   text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", prefix.size()), text.size()));
   return prefix;
 }
 
-std::optional<double> consume_number(std::string_view& text) {
-  const std::string_view digits = consume_prefix(text, "0123456789.");
-  const char* const end = digits.data() + digits.size();
+inline std::optional<double> consume_decimal(std::string_view& text) {
+  // This uses a stream because libc++ has no std::from_chars() for doubles.
+  std::istringstream digits{std::string(consume_prefix(text, "0123456789."))};
+  digits.imbue(std::locale::classic());
   double number = 0;
-  const auto parse_result = std::from_chars(digits.data(), end, number, std::chars_format::fixed);
-  if (parse_result.ec != std::errc{} || parse_result.ptr != end) return std::nullopt;
+  if (!(digits >> number) || !digits.eof()) return std::nullopt;
   return number;
 }
 
 /// Consumes the name of a unit and returns the unit's length in milliseconds.
-std::optional<double> consume_unit(std::string_view& text) {
+inline std::optional<double> consume_unit(std::string_view& text) {
   const std::string_view name = consume_prefix(text, "abcdefghijklmnopqrstuvwxyz");
   if (name.empty()) return std::nullopt;
-  for (const Unit& unit : duration_units) {
+  for (const DurationUnit& unit : duration_units) {
     if (std::count(unit.names.begin(), unit.names.end(), name) > 0) return unit.milliseconds;
   }
   return std::nullopt;
 }
 
-}  // namespace
-
-std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
+/// Parses a duration, which is either a sequence of numbers with units ("1.5s", "5 min", "1h30m")
+/// or a single number of seconds. Returns nullopt if the text is invalid or the duration exceeds
+/// about 31 years.
+[[nodiscard]] inline std::optional<std::chrono::milliseconds> parse_duration(
+    std::string_view text) {
   consume_prefix(text, "");
   double total_ms = 0;
   for (bool is_first_number = true; is_first_number || !text.empty(); is_first_number = false) {
-    const auto number = consume_number(text);
+    const auto number = consume_decimal(text);
     // The unit may be omitted only if the whole text is one number, which then means seconds. In
     // "1h30", the 30 could mean minutes or seconds.
     const auto unit = is_first_number && text.empty() ? std::optional(1'000.0) : consume_unit(text);
@@ -70,4 +78,4 @@ std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
   return std::chrono::milliseconds(std::max(std::llround(total_ms), total_ms > 0 ? 1LL : 0LL));
 }
 
-}  // namespace memcachedlock::cli
+}  // namespace memcachedlock::detail

@@ -1,5 +1,4 @@
-// Ensures that only one thread per process checks a server that is new, or was restarted or flushed
-// (single flight).
+// Ensures that only one thread at a time runs a check of a server.
 #pragma once
 
 #include <chrono>
@@ -16,14 +15,13 @@
 
 namespace memcachedlock::detail {
 
-/// Lets one thread initialize and check a server while the other threads wait for the result. The
-/// checks open extra connections, so if every thread of a busy process ran them, they could
-/// overload the server.
+/// Lets one thread check a server while the other threads wait for the result, because the checks
+/// of every thread of a busy process could overload the server.
 ///
 /// Thread-safe.
-class FirstContact {
+class SingleFlight {
  public:
-  FirstContact(std::string server, const ClientOptions& options);
+  SingleFlight(std::string server, const ClientOptions& options);
 
   /// Runs the callback `check_server`, which initializes or checks the server, in one thread at a
   /// time. Returns true if this thread ran it. If another thread is already running its callback,

@@ -1,0 +1,47 @@
+// Confirms that a server has neither evicted items nor been flushed (PROTOCOL.md, "Rules of
+// evictions").
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+
+#include "../platform/process.hpp"
+#include "clock_reader.hpp"
+#include "request_sender.hpp"
+#include "single_flight.hpp"
+
+namespace memcachedlock::detail {
+
+/// Brings the ClockReader up to date, unless the server runs with -M. Thread-safe.
+class EvictionCheck {
+ public:
+  /// Keeps references to its arguments.
+  EvictionCheck(const std::string& name, const ClientOptions& options, RequestSender& sender,
+                ClockReader& clock_reader)
+      : name_(name), options_(options), sender_(sender), clock_reader_(clock_reader) {}
+
+  /// Returns false if this run of memcached is known not to evict. Always returns false in
+  /// best-effort mode, where `incarnation` is 0. Sends no request.
+  [[nodiscard]] bool is_needed(std::uint64_t incarnation) const noexcept {
+    return incarnation != 0 && incarnation != non_evicting_incarnation_.load();
+  }
+  /// Makes sure that the client knows of all evictions and flushes before `time`. Concurrent calls
+  /// share a request. Throws Unavailable, ServerError.
+  void cover(Clock::time_point time, std::uint64_t incarnation, const std::string& key);
+
+ private:
+  void read_settings(const std::string& key);
+
+  const std::string& name_;
+  const ClientOptions& options_;
+  RequestSender& sender_;
+  ClockReader& clock_reader_;
+  PerProcess<SingleFlight> single_flight_;
+  // The last incarnation whose settings were read, and the last one whose settings showed -M.
+  std::atomic<std::uint64_t> known_incarnation_{0};
+  std::atomic<std::uint64_t> non_evicting_incarnation_{0};
+  std::atomic<Clock::time_point> retry_settings_at_{Clock::time_point::max()};
+};
+
+}  // namespace memcachedlock::detail

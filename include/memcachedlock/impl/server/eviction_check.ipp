@@ -1,0 +1,42 @@
+#include "eviction_check.hpp"
+
+#include <chrono>
+#include <functional>
+
+#include "../base/failure.hpp"
+
+namespace memcachedlock::detail {
+
+void EvictionCheck::cover(Clock::time_point time, std::uint64_t incarnation,
+                          const std::string& key) {
+  const auto is_due = [&] {
+    return is_needed(incarnation) && clock_reader_.last_check_sent_at() < time;
+  };
+  const auto check = [&] {
+    if (incarnation != known_incarnation_.load() || Clock::now() >= retry_settings_at_.load())
+      read_settings(key);
+    if (!is_due()) return;
+    (void)sender_.execute(key,
+                          [&](Connection& connection) { return clock_reader_.read(connection); });
+  };
+  // Another thread's request may have been sent before `time`, and then proves nothing.
+  while (is_due() && !single_flight_.get(name_, options_).run(key, std::cref(check))) {
+  }
+}
+
+/// A server that hides its settings, or does not answer that command, is assumed to evict.
+void EvictionCheck::read_settings(const std::string& key) {
+  known_incarnation_ = sender_.execute(key, [&](Connection& connection) {
+    clock_reader_.read_if_unchecked(connection);
+    const std::uint64_t incarnation = connection.incarnation();
+    try {
+      if (connection.read_settings()["evictions"] == "off") non_evicting_incarnation_ = incarnation;
+      retry_settings_at_ = Clock::time_point::max();
+    } catch (const Failure&) {
+      retry_settings_at_ = Clock::now() + std::chrono::minutes(1);
+    }
+    return incarnation;
+  });
+}
+
+}  // namespace memcachedlock::detail
