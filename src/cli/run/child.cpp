@@ -253,7 +253,7 @@ std::vector<Process> Child::processes() const {
   const pid_t self = getpid();
   const pid_t command_group = group();
   const std::string holder_id = own_holder_id();
-  return without_lock_helpers(process_trees([&](const Process& process) {
+  const auto is_root = [&](const Process& process) {
     if (process.parent != self || process.id == guard_pid_) return false;
     if (are_daemons_exempt_ && process.session != getsid(0) && process.session != pid_)
       return false;
@@ -263,7 +263,8 @@ std::vector<Process> Child::processes() const {
     return !has_unrelated_children_ || (process.id == pid_ && !has_exited_) ||
            (command_group != 0 && process.group == command_group) ||
            was_started_under_holder(process.id, holder_id);
-  }));
+  };
+  return without_lock_helpers(process_trees(is_root, self));
 }
 
 void Child::signal_all_processes(int signal, pid_t excluded_group) const {

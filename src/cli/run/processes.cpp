@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <set>
 #include <sstream>
 #include <system_error>
 
@@ -33,6 +34,39 @@ std::vector<Process> all_processes() {
     if (auto process = find_process(id)) processes.push_back(*std::move(process));
   }
   return processes;
+}
+
+/// Returns the children of all threads of a process.
+std::vector<pid_t> children_of(pid_t parent) {
+  std::vector<pid_t> children;
+  std::error_code error;
+  for (std::filesystem::directory_iterator task(fmt::format("/proc/{}/task", parent), error), end;
+       task != end; task.increment(error)) {
+    std::ifstream file(task->path() / "children");
+    for (pid_t child = 0; file >> child;) children.push_back(child);
+  }
+  return children;
+}
+
+/// Returns the descendants of a process, or all processes if the kernel does not list children.
+std::vector<Process> possible_descendants_of(pid_t ancestor) {
+  if (!proc_matches_pid_namespace() || access("/proc/thread-self/children", R_OK) != 0)
+    return all_processes();
+  std::vector<Process> descendants;
+  std::set<pid_t> seen_ids;
+  const auto add_children_of = [&](pid_t parent) {
+    for (const pid_t id : children_of(parent)) {
+      if (!seen_ids.insert(id).second) continue;
+      if (auto process = find_process(id)) descendants.push_back(*std::move(process));
+    }
+  };
+  add_children_of(ancestor);
+  for (std::size_t index = 0; index < descendants.size(); ++index) {
+    add_children_of(descendants[index].id);
+    // A process that has exited during the search has left its children to the subreaper.
+    if (index + 1 == descendants.size()) add_children_of(ancestor);
+  }
+  return descendants;
 }
 
 void skip_fields(std::istream& fields, int count) {
@@ -69,8 +103,10 @@ std::optional<Process> find_process(pid_t id) {
   return process;
 }
 
-std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root) {
-  std::vector<Process> processes = all_processes();
+std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root,
+                                   pid_t ancestor) {
+  std::vector<Process> processes =
+      ancestor != 0 ? possible_descendants_of(ancestor) : all_processes();
   // Search breadth-first, moving the roots and then their descendants to the front of the vector.
   auto selected_end = std::partition(processes.begin(), processes.end(), is_root);
   for (auto parent_it = processes.begin(); parent_it != selected_end; ++parent_it) {

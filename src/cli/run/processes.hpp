@@ -29,7 +29,11 @@ std::optional<Process> find_process(pid_t id);
 
 /// Returns the processes that `is_root` selects and all their descendants, excluding zombies. The
 /// result is empty if /proc is not mounted or belongs to another PID namespace.
-std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root);
+///
+/// If all roots are children of one subreaper, pass it as `ancestor`, which avoids reading every
+/// process of the host.
+std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root,
+                                   pid_t ancestor = 0);
 
 /// Returns whether the process group has a member that is not a zombie. Returns true if that cannot
 /// be determined.

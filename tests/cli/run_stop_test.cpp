@@ -1,0 +1,82 @@
+// How `run` stops a job in difficult conditions: on a host with many processes, when a process
+// cannot be killed, and while `run` itself is stopped.
+#include <unistd.h>
+
+#include <chrono>
+#include <csignal>
+#include <filesystem>
+#include <string>
+#include <thread>
+
+#include "cli/cli_fixture.hpp"
+#include "support/contains.hpp"
+
+namespace run_stop_test {
+namespace {
+
+using namespace std::chrono_literals;
+using Clock = std::chrono::steady_clock;
+
+class StoppingAJob : public testing::Test {
+ protected:
+  /// Starts `run` with a shell script, after the words in `launcher`.
+  Program start(Words options, const std::string& script, Words launcher = {}) const {
+    options.insert(options.begin(), {"run", "job", "--lease", "3s", "--shell", script});
+    for (const std::string& word : command_line(server.address(), options))
+      launcher.push_back(word);
+    return Program(launcher, {{"MEMCACHEDLOCK_RESTART_WINDOW", "1500ms"}});
+  }
+  /// Returns the PID that the script prints on a line after `name` and an equals sign.
+  static pid_t pid_of(Program& program, const std::string& name) {
+    EXPECT_TRUE(program.says(name + '='));
+    const std::size_t start = program.output().find(name + '=') + name.size() + 1;
+    EXPECT_TRUE(program.says_after(start, "\n"));
+    return std::stoi(program.output().substr(start));
+  }
+  static bool exits(pid_t process) {
+    return eventually([&] { return !is_running(process); });
+  }
+  void break_lock() const {
+    EXPECT_EQ(run_at(server.address(), {"break", "job", "--yes"}).status, 0);
+  }
+
+  const LocalServer server{Words{"-M"}};
+};
+
+// The test counts read() calls, because the elapsed time depends on the machine's load.
+TEST_F(StoppingAJob, UnrelatedProcessesAreNotExamined) {
+  if (!std::filesystem::exists("/proc/thread-self/children") || content("/proc/self/io").empty())
+    GTEST_SKIP() << "needs CONFIG_PROC_CHILDREN and CONFIG_TASK_IO_ACCOUNTING";
+  constexpr int crowd_size = 1'000;
+  Program crowd({"perl", "-e",
+                 "$| = 1; fork or exit for 1 .. shift; print 'up'; <STDIN>; 1 while wait > 0",
+                 std::to_string(crowd_size)});
+  ASSERT_TRUE(crowd.says("up"));
+  // A shell's counters include the children that it has waited for.
+  Program program = start({}, "trap '' TERM; setsid sh -c 'echo step=$$; exec sleep 1000' & wait",
+                          {"sh", "-c", "\"$@\"; grep syscr /proc/$$/io", "sh"});
+  const pid_t step = pid_of(program, "step");
+  break_lock();
+  const std::string output = program.wait().output;
+  crowd.type("\n");
+  crowd.wait();
+
+  EXPECT_TRUE(exits(step));
+  EXPECT_LT(std::stoi(output.substr(output.find(':') + 1)), crowd_size);
+}
+
+// A thread's children are listed separately from those of its process's main thread.
+TEST_F(StoppingAJob, AChildOfAnotherThreadGetsSigterm) {
+  if (Program({"perl", "-Mthreads", "-e", ""}).wait().status != 0)
+    GTEST_SKIP() << "needs Perl with threads";
+  Program program = start(
+      {"--grace", "1h"},
+      "exec perl -Mthreads -e '$SIG{TERM} = sub {}; threads->create(sub { system @ARGV })->join' "
+      "setsid sh -c 'echo step=$$; exec sleep 1000'");
+  const pid_t step = pid_of(program, "step");
+  break_lock();
+  EXPECT_TRUE(exits(step));
+}
+
+}  // namespace
+}  // namespace run_stop_test
