@@ -78,5 +78,38 @@ TEST_F(StoppingAJob, AChildOfAnotherThreadGetsSigterm) {
   EXPECT_TRUE(exits(step));
 }
 
+// Without CAP_KILL, root cannot signal another user's processes, as an ordinary user cannot signal
+// those that sudo starts.
+TEST_F(StoppingAJob, ProcessesThatSurviveSigkillAreReported) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root";
+  const auto survivor = [](const std::string& name) {
+    return "setpriv --reuid=65534 sh -c 'echo " + name + "=$$; exec cat' <&3";
+  };
+  for (const char* on_lost : {"term", "kill"}) {
+    Program program =
+        start({"--on-lost", on_lost},
+              "exec 3<&0 2>&1; " + survivor("step") + " & exec " + survivor("command"),
+              {"setpriv", "--bounding-set=-kill", "--inh-caps=-kill", "sh", "-c",
+               "exec \"$@\" 2>&1", "sh"});
+    const pid_t step = pid_of(program, "step");
+    const pid_t command = pid_of(program, "command");
+    break_lock();
+    for (const pid_t process : {step, command}) {
+      EXPECT_TRUE(program.says("process " + std::to_string(process) + " (cat) survived SIGKILL"))
+          << program.output();
+    }
+    kill(command, SIGKILL);
+    EXPECT_EQ(program.wait().status, 75);
+  }
+}
+
+TEST_F(StoppingAJob, ProcessesThatSigkillTerminatesAreNotReported) {
+  Program program = start({"--on-lost", "kill"}, "sleep 1000 & echo up; wait");
+  ASSERT_TRUE(program.says("up"));
+  break_lock();
+  const Ended ended = program.wait();
+  EXPECT_TRUE(is_one_line(ended.errors)) << ended.errors;
+}
+
 }  // namespace
 }  // namespace run_stop_test

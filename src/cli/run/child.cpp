@@ -1,6 +1,7 @@
 #include "cli/run/child.hpp"
 
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <poll.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
@@ -17,9 +18,12 @@
 #include <string>
 #include <string_view>
 #include <system_error>
+#include <thread>
 
 #include "cli/run/nesting.hpp"
 #include "cli/run/systemd_ids.hpp"
+#include "cli/show.hpp"
+#include "cli/streams.hpp"
 
 namespace memcachedlock::cli {
 
@@ -90,13 +94,12 @@ void kill_all(const std::function<std::vector<Process>()>& find_processes) {
   }
 }
 
-/// Polls `is_finished` for up to 10 s, and returns whether it became true.
-bool poll_until(const std::function<bool()>& is_finished) {
-  constexpr int max_checks = 200;
-  constexpr int poll_interval_ms = 50;
-  for (int check = 0; check < max_checks; ++check) {
+/// Polls `is_finished` for up to `timeout`, and returns whether it became true.
+bool poll_until(const std::function<bool()>& is_finished, milliseconds timeout) {
+  constexpr milliseconds poll_interval{50};
+  for (; timeout.count() > 0; timeout -= poll_interval) {
     if (is_finished()) return true;
-    poll(nullptr, 0, poll_interval_ms);
+    std::this_thread::sleep_for(poll_interval);
   }
   return false;
 }
@@ -226,7 +229,8 @@ void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id
     const auto have_all_processes_exited = [&] {
       return !has_living_members(initial_command_group) && find_processes().empty();
     };
-    if (cleanup_after_kill && poll_until(have_all_processes_exited)) cleanup_after_kill();
+    if (cleanup_after_kill && poll_until(have_all_processes_exited, std::chrono::seconds(10)))
+      cleanup_after_kill();
   } catch (const std::exception&) {
     // If memcached is unavailable, the lock becomes free when its lease expires.
   }
@@ -335,6 +339,16 @@ void Child::send(int signal) {
     kill_all([this] { return processes(); });
   } else {
     signal_all_processes(SIGCONT);
+  }
+}
+
+void Child::report_survivors() const {
+  if (poll_until([this] { return processes().empty(); }, std::chrono::seconds(1))) return;
+  for (const Process& process : processes()) {
+    warn(fmt::format(
+        "process {} ({}) survived SIGKILL and can overlap with the next holder; if it belongs to "
+        "another user, kill it as that user, and put `memcachedlock run` inside sudo",
+        process.id, printable(process.name)));
   }
 }
 

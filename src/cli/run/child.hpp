@@ -52,6 +52,8 @@ class Child {
   void forward(ReceivedSignal signal, KillMode mode);
   /// Sends a signal to all of the command's processes, and continues any that are stopped.
   void send(int signal);
+  /// Call this after send(SIGKILL). Warns of each process that has not exited within 1 s.
+  void report_survivors() const;
   /// Call this after the command has exited. Returns whether a signal caused the exit. If so, sends
   /// SIGTERM to the remaining processes that did not receive that signal or that ignore Ctrl-C.
   ///

@@ -67,7 +67,8 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
                         [&](ReceivedSignal signal) { child.forward(signal, options.kill_mode); },
                         [&] { return child.has_exited(); },
                         [&] { return child.terminate_remaining(); },
-                        [&] { return child.find_remaining_process(); }};
+                        [&] { return child.find_remaining_process(); },
+                        [&] { child.report_survivors(); }};
   CommandResult result{.has_started = true};
   result.was_lock_lost = supervise(command, lock, {.signal_fd = signal_fd});
   // flock(1) stays locked until background processes exit, so a line that is copied from it can

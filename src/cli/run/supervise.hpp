@@ -14,8 +14,9 @@ struct Command {
   std::function<void(int signal)> send;
   std::function<void(ReceivedSignal signal)> forward;
   std::function<bool()> has_exited;
-  std::function<bool()> terminate_remaining;      ///< see Child::terminate_remaining()
-  std::function<pid_t()> find_remaining_process;  ///< see Child::find_remaining_process()
+  std::function<bool()> terminate_remaining;       ///< see Child::terminate_remaining()
+  std::function<pid_t()> find_remaining_process;   ///< see Child::find_remaining_process()
+  std::function<void()> report_survivors = [] {};  ///< see Child::report_survivors()
 };
 
 /// Holds the lock until the command has exited. If a signal terminated the command, also waits for
