@@ -111,5 +111,89 @@ TEST_F(StoppingAJob, ProcessesThatSigkillTerminatesAreNotReported) {
   EXPECT_TRUE(is_one_line(ended.errors)) << ended.errors;
 }
 
+/// A script that reports SIGTERM. It has one step, and starts no processes after its output.
+constexpr const char* script_with_step =
+    "trap 'echo term; exit' TERM; sleep 1000 & echo step=$!; echo command=$$; wait";
+
+TEST_F(StoppingAJob, AJobIsKilledWhileRunIsStopped) {
+  for (const Words& options : {Words{}, Words{"--on-lost", "kill", "--grace", "1h"}}) {
+    Program program = start(
+        options, "setsid env -i sh -c 'echo step=$$; exec sleep 1000' & echo command=$$; wait");
+    const pid_t step = pid_of(program, "step");
+    const pid_t command = pid_of(program, "command");
+    program.signal(SIGSTOP);
+    EXPECT_EQ(run_at(server.address(), {"run", "job", "--", "true"}).status, 0);
+    EXPECT_TRUE(exits(step) && exits(command));
+
+    program.signal(SIGCONT);
+    const Ended ended = program.wait();
+    EXPECT_EQ(ended.status, 75);
+    EXPECT_TRUE(contains(ended.errors, "was lost, and another process may hold it now"));
+  }
+}
+
+TEST_F(StoppingAJob, RenewalsPostponeTheDeadline) {
+  EXPECT_EQ(start({}, "sleep 5").wait().status, 0);
+}
+
+TEST_F(StoppingAJob, AnExplicitGracePostponesTheDeadline) {
+  Program program = start({"--grace", "4s"}, script_with_step);
+  const pid_t command = pid_of(program, "command");
+  const auto stopped_at = Clock::now();
+  program.signal(SIGSTOP);
+  EXPECT_TRUE(exits(command));
+  EXPECT_GE(Clock::now() - stopped_at, 4s);
+}
+
+TEST_F(StoppingAJob, AJobThatIgnoresTheLossHasNoDeadline) {
+  Program program = start({"--on-lost", "ignore"}, "echo up; sleep 5; echo done");
+  ASSERT_TRUE(program.says("up"));
+  program.signal(SIGSTOP);
+  EXPECT_TRUE(program.says("done"));
+}
+
+TEST_F(StoppingAJob, AStepThatIsNotSuspendedWithItsJobIsKilled) {
+  Program program = start({}, script_with_step);
+  const pid_t step = pid_of(program, "step");
+  kill(pid_of(program, "command"), SIGSTOP);
+  program.signal(SIGSTOP);
+  EXPECT_TRUE(exits(step));
+}
+
+TEST_F(StoppingAJob, ASuspendedJobIsKilledShortlyAfterItResumesWithoutRun) {
+  Program program = start({}, script_with_step);
+  const pid_t command = pid_of(program, "command");
+  kill(-command, SIGSTOP);
+  program.signal(SIGSTOP);
+  std::this_thread::sleep_for(5s);
+  ASSERT_TRUE(is_running(command));
+
+  const auto resumed_at = Clock::now();
+  kill(-command, SIGCONT);
+  EXPECT_TRUE(exits(command));
+  EXPECT_GE(Clock::now() - resumed_at, 300ms);  // the time in which `run` could have sent SIGTERM
+}
+
+// The guard process is suspended too, as in a paused container or on a host that sleeps.
+TEST_F(StoppingAJob, AFrozenJobGetsSigtermFirst) {
+  if (!std::filesystem::exists("/proc/thread-self/children"))
+    GTEST_SKIP() << "needs CONFIG_PROC_CHILDREN";
+  Program program = start({"--grace", "3s"}, script_with_step);
+  const pid_t command = pid_of(program, "command");
+  const std::string run_pid = std::to_string(program.pid());
+  const std::string children = content("/proc/" + run_pid + "/task/" + run_pid + "/children");
+  const pid_t guard = std::stoi(children.substr(children.find(' ')));
+  for (const pid_t target : {-command, guard, program.pid()}) kill(target, SIGSTOP);
+  std::this_thread::sleep_for(7s);
+
+  for (const pid_t target : {-command, guard, program.pid()}) {
+    kill(target, SIGCONT);
+    std::this_thread::sleep_for(100ms);
+  }
+  const Ended ended = program.wait();
+  EXPECT_EQ(ended.status, 75);
+  EXPECT_TRUE(contains(ended.output, "term"));
+}
+
 }  // namespace
 }  // namespace run_stop_test

@@ -138,7 +138,7 @@ void Child::change_process_name() {
               argv_memory.begin());
 }
 
-Child::Child(std::vector<std::string> command, int signal_fd,
+Child::Child(std::vector<std::string> command, int signal_fd, const KillDeadline& deadline,
              const std::function<void()>& cleanup_after_kill)
     : leads_process_group_(!has_terminal()), has_unrelated_children_(has_children()) {
   prctl(PR_SET_CHILD_SUBREAPER, 1);
@@ -160,7 +160,7 @@ Child::Child(std::vector<std::string> command, int signal_fd,
   // The child also calls setpgid(), but the group must exist before this process signals it.
   if (leads_process_group_) setpgid(pid_, pid_);
   exec_error_pipe_ = exec_error_pipe.read;
-  start_guard(cleanup_after_kill);
+  start_guard(deadline, cleanup_after_kill);
   // A child does not inherit pending signals, so forward them. The terminal may already have sent
   // the same signal to the child, but the child still blocks it, so the two are merged into one
   // delivery.
@@ -180,23 +180,22 @@ Child::~Child() {
   }
 }
 
-void Child::start_guard(const std::function<void()>& cleanup_after_kill) {
+void Child::start_guard(const KillDeadline& deadline,
+                        const std::function<void()>& cleanup_after_kill) {
   const Pipe pipe_from_parent;
-  // Get the ID before forking, because own_holder_id() returns a different value in a child.
-  const std::string holder_id = own_holder_id();
   guard_pid_ = fork();
   // Throwing cannot leave the command running without a guard process. Its process is still waiting
   // for permission to call exec(), and the kernel kills it when this process exits.
   if (guard_pid_ < 0) throw_errno("fork");
   if (guard_pid_ == 0) {
     close(pipe_from_parent.write);
-    run_guard_process(pipe_from_parent.read, holder_id, cleanup_after_kill);
+    run_guard_process(pipe_from_parent.read, deadline, cleanup_after_kill);
   }
   close(pipe_from_parent.read);
   guard_pipe_ = pipe_from_parent.write;
 }
 
-void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id,
+void Child::run_guard_process(int pipe_from_parent, const KillDeadline& deadline,
                               const std::function<void()>& cleanup_after_kill) {
   block_all_signals();
   change_process_name();
@@ -206,8 +205,14 @@ void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id
   // waiting for the guard process to exit.
   const int null_fd = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (const int stream : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) dup2(null_fd, stream);
-  // All signals are blocked, so read() cannot fail with EINTR.
-  for (char byte = 0; read(pipe_from_parent, &byte, 1) == 1;) {
+  const auto is_suspended = [this] {
+    const std::vector<Process> job = processes();
+    return !job.empty() && std::ranges::all_of(job, &Process::is_stopped);
+  };
+  for (char byte = 0;;) {
+    if (deadline.expires_before_input(pipe_from_parent, is_suspended)) send(SIGKILL);
+    // All signals are blocked, so read() cannot fail with EINTR.
+    if (read(pipe_from_parent, &byte, 1) != 1) break;
     if (byte == guard_may_exit_message) _exit(0);
     has_exited_ = true;
   }
@@ -219,8 +224,9 @@ void Child::run_guard_process(int pipe_from_parent, const std::string& holder_id
   if (!has_exited_ || group() != 0) kill(-pid_, SIGKILL);
   try {
     const auto find_processes = [&] {
-      return without_lock_helpers(process_trees(
-          [&](const Process& process) { return was_started_under_holder(process.id, holder_id); }));
+      return without_lock_helpers(process_trees([&](const Process& process) {
+        return was_started_under_holder(process.id, holder_id_);
+      }));
     };
     kill_all(find_processes);
     // Wait for the killed processes to exit before releasing the lock. The wait has a timeout,
@@ -254,11 +260,9 @@ pid_t Child::group() const {
 pid_t Child::kill_target() const { return group() != 0 ? -pid_ : pid_; }
 
 std::vector<Process> Child::processes() const {
-  const pid_t self = getpid();
   const pid_t command_group = group();
-  const std::string holder_id = own_holder_id();
   const auto is_root = [&](const Process& process) {
-    if (process.parent != self || process.id == guard_pid_) return false;
+    if (process.parent != run_pid_ || process.id == guard_pid_) return false;
     if (are_daemons_exempt_ && process.session != getsid(0) && process.session != pid_)
       return false;
     // As a subreaper, this process adopts all orphans among its descendants. If it has children
@@ -266,9 +270,9 @@ std::vector<Process> Child::processes() const {
     // the command only if its PID, process group or environment shows that.
     return !has_unrelated_children_ || (process.id == pid_ && !has_exited_) ||
            (command_group != 0 && process.group == command_group) ||
-           was_started_under_holder(process.id, holder_id);
+           was_started_under_holder(process.id, holder_id_);
   };
-  return without_lock_helpers(process_trees(is_root, self));
+  return without_lock_helpers(process_trees(is_root, run_pid_));
 }
 
 void Child::signal_all_processes(int signal, pid_t excluded_group) const {

@@ -2,11 +2,14 @@
 #pragma once
 
 #include <sys/types.h>
+#include <unistd.h>
 
 #include <functional>
 #include <string>
 #include <vector>
 
+#include "cli/run/kill_deadline.hpp"
+#include "cli/run/nesting.hpp"
 #include "cli/run/processes.hpp"
 #include "cli/run/run_options.hpp"
 #include "cli/signals.hpp"
@@ -23,9 +26,9 @@ namespace memcachedlock::cli {
 /// processes. All of the command's processes therefore remain its descendants, and can be found in
 /// any process group or session.
 ///
-/// A second child, the guard process, kills the command's processes if this process is killed.
-/// PR_SET_PDEATHSIG alone is not enough, because the kernel clears it for setuid programs such as
-/// sudo.
+/// A second child, the guard process, kills the command's processes if this process is killed
+/// or the KillDeadline expires. PR_SET_PDEATHSIG alone is not enough, because the kernel clears it
+/// for setuid programs such as sudo.
 class Child {
  public:
   /// Records where main()'s arguments are in memory, so that change_process_name() can overwrite
@@ -39,7 +42,7 @@ class Child {
   /// pending on it are forwarded to the command. If this process is killed, the guard process calls
   /// `cleanup_after_kill` once all of the command's processes have exited. Throws
   /// std::system_error.
-  Child(std::vector<std::string> command, int signal_fd,
+  Child(std::vector<std::string> command, int signal_fd, const KillDeadline& deadline,
         const std::function<void()>& cleanup_after_kill);
   ~Child();
   Child(const Child&) = delete;
@@ -92,12 +95,15 @@ class Child {
   /// Sends a signal once to each process of the command, except the members of the process group
   /// `excluded_group`.
   void signal_all_processes(int signal, pid_t excluded_group = 0) const;
-  void start_guard(const std::function<void()>& cleanup_after_kill);
-  [[noreturn]] void run_guard_process(int pipe_from_parent, const std::string& holder_id,
+  void start_guard(const KillDeadline& deadline, const std::function<void()>& cleanup_after_kill);
+  [[noreturn]] void run_guard_process(int pipe_from_parent, const KillDeadline& deadline,
                                       const std::function<void()>& cleanup_after_kill);
   void reap_other_children();
   void record_exit();
 
+  // These two identify `run` in the guard process too, where the functions return other values.
+  const pid_t run_pid_ = getpid();
+  const std::string holder_id_ = own_holder_id();
   pid_t pid_ = -1;
   bool leads_process_group_ = false;
   bool has_exited_ = false;

@@ -8,6 +8,7 @@
 #include "cli/commands.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/run/child.hpp"
+#include "cli/run/kill_deadline.hpp"
 #include "cli/run/nesting.hpp"
 #include "cli/run/run_in_place.hpp"
 #include "cli/run/run_lock.hpp"
@@ -54,9 +55,11 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
     release_after_kill = [&lock, acquisition_id_prefix = own_token_prefix()] {
       lock.release_keys_of_killed_process(acquisition_id_prefix);
     };
+  std::optional<KillDeadline> kill_deadline;
   std::optional<Child> child_process;
   try {
-    child_process.emplace(options.command, signal_fd, release_after_kill);
+    kill_deadline.emplace(options, lock.lock_set.remaining());
+    child_process.emplace(options.command, signal_fd, *kill_deadline, release_after_kill);
   } catch (const std::exception&) {
     // The command never ran, so --at-least must not block other processes.
     lock.lock_set.waive_at_least();
@@ -68,7 +71,8 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
                         [&] { return child.has_exited(); },
                         [&] { return child.terminate_remaining(); },
                         [&] { return child.find_remaining_process(); },
-                        [&] { child.report_survivors(); }};
+                        [&] { child.report_survivors(); },
+                        [&](milliseconds time) { kill_deadline->set_lease_left(time); }};
   CommandResult result{.has_started = true};
   result.was_lock_lost = supervise(command, lock, {.signal_fd = signal_fd});
   // flock(1) stays locked until background processes exit, so a line that is copied from it can

@@ -17,6 +17,8 @@ struct Command {
   std::function<bool()> terminate_remaining;       ///< see Child::terminate_remaining()
   std::function<pid_t()> find_remaining_process;   ///< see Child::find_remaining_process()
   std::function<void()> report_survivors = [] {};  ///< see Child::report_survivors()
+  /// See KillDeadline::set_lease_left().
+  std::function<void(milliseconds)> set_lease_left = [](milliseconds) {};
 };
 
 /// Holds the lock until the command has exited. If a signal terminated the command, also waits for
