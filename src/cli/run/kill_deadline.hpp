@@ -24,18 +24,18 @@ class KillDeadline {
   /// Throws std::system_error.
   KillDeadline(const RunOptions& options, milliseconds lease_left) : options_(options) {
     void* const memory =
-        mmap(nullptr, sizeof *deadline_, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+        mmap(nullptr, sizeof(Shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (memory == MAP_FAILED) throw std::system_error(errno, std::generic_category(), "mmap");
-    deadline_ = new (memory) std::atomic<milliseconds>;
+    shared_ = new (memory) Shared;
     set_lease_left(lease_left);
   }
-  ~KillDeadline() { munmap(deadline_, sizeof *deadline_); }
+  ~KillDeadline() { munmap(shared_, sizeof(Shared)); }
   KillDeadline(const KillDeadline&) = delete;
   KillDeadline& operator=(const KillDeadline&) = delete;
 
   /// Sets the deadline halfway between the default time of `run`'s own SIGKILL and the expiry.
   void set_lease_left(milliseconds lease_left) {
-    *deadline_ = boot_time() + lease_left - (options_.default_grace() / 2);
+    shared_->deadline = boot_time() + lease_left - (options_.default_grace() / 2);
   }
 
   /// Blocks until the command must be killed and returns true, or until `descriptor` is readable.
@@ -48,7 +48,7 @@ class KillDeadline {
     const milliseconds grace =
         options_.on_lost == OnLost::kill ? zero : options_.grace.value_or(zero);
     milliseconds spared_until{0};
-    const auto kill_time = [&] { return std::max(deadline_->load(), spared_until) + grace; };
+    const auto kill_time = [&] { return std::max(shared_->deadline.load(), spared_until) + grace; };
 
     for (pollfd input{descriptor, POLLIN, 0};;) {
       const milliseconds slept_at = boot_time();
@@ -56,15 +56,24 @@ class KillDeadline {
       if (poll(&input, 1, static_cast<int>(timeout.count())) > 0) return false;
 
       const milliseconds now = boot_time();
-      if (now < deadline_->load()) continue;
+      if (now < shared_->deadline.load()) continue;
       // Oversleeping means that this process was suspended too, as in a paused container.
       const bool has_overslept = now > slept_at + timeout + poll_interval;
       if (has_overslept || is_suspended()) spared_until = now + time_after_suspension;
-      if (now >= kill_time()) return true;
+      if (now < kill_time()) continue;
+      shared_->has_expired = true;
+      return true;
     }
   }
 
+  [[nodiscard]] bool has_expired() const { return shared_->has_expired; }
+
  private:
+  struct Shared {
+    std::atomic<milliseconds> deadline;
+    std::atomic<bool> has_expired;
+  };
+
   /// Returns the time on the clock of leases, which keeps running while the host is suspended.
   static milliseconds boot_time() {
     timespec time{};
@@ -74,7 +83,7 @@ class KillDeadline {
   }
 
   const RunOptions& options_;
-  std::atomic<milliseconds>* deadline_ = nullptr;
+  Shared* shared_ = nullptr;
 };
 
 }  // namespace memcachedlock::cli

@@ -72,7 +72,8 @@ CommandResult run_under_lock(RunLock& lock, int signal_fd) {
                         [&] { return child.terminate_remaining(); },
                         [&] { return child.find_remaining_process(); },
                         [&] { child.report_survivors(); },
-                        [&](milliseconds time) { kill_deadline->set_lease_left(time); }};
+                        [&](milliseconds time) { kill_deadline->set_lease_left(time); },
+                        [&] { return kill_deadline->has_expired(); }};
   CommandResult result{.has_started = true};
   result.was_lock_lost = supervise(command, lock, {.signal_fd = signal_fd});
   // flock(1) stays locked until background processes exit, so a line that is copied from it can

@@ -19,6 +19,7 @@ struct Command {
   std::function<void()> report_survivors = [] {};  ///< see Child::report_survivors()
   /// See KillDeadline::set_lease_left().
   std::function<void(milliseconds)> set_lease_left = [](milliseconds) {};
+  std::function<bool()> was_killed_by_guard = [] { return false; };
 };
 
 /// Holds the lock until the command has exited. If a signal terminated the command, also waits for
