@@ -39,10 +39,11 @@ World::World(const Kind& lock_kind)
       client(new_client(warnings)) {
   options.max_wait = 5s;
   sim::Process([this] { lock_and_release(new_client(), writer()); }).join();
-  sim::sleep(40s);
+  // Expiry times are whole seconds, so the table would otherwise depend on the setup's duration.
+  sim::sleep(41s - sim::now() % 1s);
   // The second call reads the clocks of the servers again.
   lock_and_release(client, kind.options);
-  sim::sleep(2s);
+  sim::sleep(3s - sim::now() % 1s);
   lock_and_release(client, kind.options);
 }
 
@@ -53,8 +54,8 @@ std::string World::start_servers() {
   const std::size_t count = kind.deployment == Deployment::three_servers ? 3 : 1;
   std::string list;
   for (std::size_t index = 0; index <= count; ++index) {
-    sim::Server& server = servers.emplace_back(
-        sim::ServerOptions{.allows_evictions = kind.deployment == Deployment::evicting_server});
+    sim::Server& server = servers.emplace_back(sim::ServerOptions{
+        .is_unused = true, .allows_evictions = kind.deployment == Deployment::evicting_server});
     server.host().lag = round_trip;
     server.after_command = [this](auto /*command*/, auto /*key*/) { ++commands; };
     if (index < count) list += (index == 0 ? "" : ",") + server.address();
