@@ -6,6 +6,8 @@
 
 #include "scenario.hpp"
 #include "support/contains.hpp"
+#include "support/fault_proxy.hpp"
+#include "support/lock_once.hpp"
 #include "support/lock_types.hpp"
 #include "support/message_of.hpp"
 #include "three_servers.hpp"
@@ -227,6 +229,31 @@ TEST_F(EvictionCheck, IsSkippedByFailOpenLocksAndBestEffortClients) {
   EXPECT_EQ(checks_of(mcl::with_zlock<Conflict>(client, "key", do_nothing)), 0);
   const mcl::MemcachedClient best_effort(server.address(), {.best_effort = true});
   EXPECT_EQ(checks_of(mcl::with_lock(best_effort, "other", do_nothing)), 0);
+}
+
+TEST_F(EvictionCheck, DoesNotUseUpAShortLease) {
+  sim::Server dedicated;
+  for (sim::Server* const distant : {&server, &dedicated}) {
+    warm_up(mcl::MemcachedClient(distant->address()));
+    distant->host().lag = 80ms;
+    mcl::Lock lock(mcl::MemcachedClient(distant->address()), "key",
+                   {.timeout = 150ms, .renew = false});
+    EXPECT_TRUE(lock.try_lock());
+  }
+}
+
+TEST_F(EvictionCheck, AcceptsAServerAgainAfterAWarmRestartWithoutEvictions) {
+  FaultProxy proxy(server.port());
+  const auto call = mcl::with_lock(mcl::MemcachedClient(proxy.address()), "key", do_nothing);
+  server.evict();
+  EXPECT_THROW(call(), mcl::ServerError);
+  server.ask("stats reset");
+  proxy.follow([](std::string& request) {
+    if (!request.starts_with("stats settings")) return std::string();
+    request.clear();
+    return std::string("STAT evictions off\r\nEND\r\n");
+  });
+  EXPECT_NO_THROW(call());
 }
 
 TEST_F(EvictionCheck, EndsOnceTheSettingsAreAnswered) {

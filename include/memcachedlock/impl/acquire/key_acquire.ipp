@@ -182,8 +182,9 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
       !spec().accepts_evictions()) {
     single_lease->entries().for_each([&](const RenewedEntry& renewed_entry) {
       Server& server = renewed_entry.held_entry.lock.server();
-      server.eviction_check().cover(renewed_entry.held_entry.since,
-                                    server.clock_reader().incarnation(), spec().key.text());
+      const std::uint64_t incarnation = server.clock_reader().incarnation();
+      server.eviction_check().learn_settings(incarnation, spec().key.text());
+      server.eviction_check().cover(renewed_entry.held_entry.since, incarnation, spec().key.text());
       throw_if_server_evicts(spec(), server);
     });
   }

@@ -86,9 +86,10 @@ class Contender {
   /// `grant_kind` is reported if a response reveals our grant.
   AttemptResult process_response(Response response, GrantKind grant_kind = GrantKind::polled);
 
-  /// Checks for evictions once per entry of a fail-closed lock. Returns false if the server has
-  /// restarted since `snapshot`, which the check then says nothing about.
-  [[nodiscard]] bool check_for_evictions(const Snapshot& snapshot);
+  /// Checks for evictions once per entry of a fail-closed lock. Returns a newer response if the
+  /// check has outdated `snapshot`.
+  [[nodiscard]] std::optional<Response> check_for_evictions(const Record& record,
+                                                            const Snapshot& snapshot);
 
   /// Sends the next write that is needed before we can rely on our lease, and returns its response.
   /// Returns nothing if the lease is already valid.

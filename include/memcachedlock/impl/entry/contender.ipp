@@ -247,8 +247,8 @@ AttemptResult Contender::process_response(Response response, GrantKind grant_kin
       server.notifier().notify_holders(record, response.snapshot, entry_.id());
     last_action = Action::nothing;
 
-    if (record.includes(entry_.id()) && !check_for_evictions(response.snapshot)) {
-      response = entry_.writer().read_with_metadata();
+    if (auto next_response = check_for_evictions(record, response.snapshot)) {
+      response = *std::move(next_response);
       continue;
     }
 
@@ -294,16 +294,24 @@ AttemptResult Contender::process_response(Response response, GrantKind grant_kin
 /// The record may have replaced an evicted one, whose holder is still working. One check suffices,
 /// because a later eviction removes our entry too. A waiter makes it when it joins the queue, so
 /// the check does not delay its grant.
-bool Contender::check_for_evictions(const Snapshot& snapshot) {
+std::optional<Response> Contender::check_for_evictions(const Record& record,
+                                                       const Snapshot& snapshot) {
   Server& server = routed_lock().server();
   EvictionCheck& check = server.eviction_check();
   if (!check.is_needed(snapshot.incarnation) || spec().accepts_evictions() ||
-      eviction_checked_id_ == entry_.id())
-    return true;
+      eviction_checked_id_ == entry_.id() || !record.includes(entry_.id()))
+    return std::nullopt;
   check.cover(snapshot.received_at, snapshot.incarnation, spec().key.text());
-  if (server.clock_reader().incarnation() != snapshot.incarnation) return false;
+  // After a restart, the check says nothing about `snapshot`.
+  if (server.clock_reader().incarnation() != snapshot.incarnation)
+    return entry_.writer().read_with_metadata();
   eviction_checked_id_ = entry_.id();
-  return true;
+
+  // On a distant server, the check can use up a short lease, and would do so in every attempt.
+  const auto lease_age = Clock::now() - entry_.writer().last_write().started;
+  if (!record.holds(entry_.id()) || lease_age < entry_.writer().lease() / 2) return std::nullopt;
+  entry_.note_holder(*record.find(entry_.id()), GrantKind::polled);
+  return entry_.renew(*record.find(entry_.id()));
 }
 
 // When the record shows us as a holder

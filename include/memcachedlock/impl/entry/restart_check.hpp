@@ -16,12 +16,8 @@ class RestartCheck {
       : entry_(entry), guard_(entry.lock()->options.restart_guard) {}
 
   /// Returns whether the entry may be written, judging by the restarts that the client already
-  /// knows of.
-  [[nodiscard]] Admission before_write() const {
-    const RoutedLock& lock = entry_.lock();
-    return lock->cluster->coordination().prepare(lock.server(), lock->key, lock->options.timeout,
-                                                 guard_);
-  }
+  /// knows of. Also learns the settings of a new run of memcached, before that can use up a lease.
+  [[nodiscard]] Admission before_write() const;
   /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
   /// recently that no lock may be granted yet. May replace `response` with a newer one.
   std::optional<BlockedByGuard> after_response(Response& response);

@@ -5,6 +5,16 @@
 
 namespace memcachedlock::detail {
 
+Admission RestartCheck::before_write() const {
+  const RoutedLock& lock = entry_.lock();
+  const Admission admission = lock->cluster->coordination().prepare(lock.server(), lock->key,
+                                                                    lock->options.timeout, guard_);
+  if (admission.is_admitted && !lock->accepts_evictions())
+    lock.server().eviction_check().learn_settings(admission.cache_generation.incarnation,
+                                                  lock->key.text());
+  return admission;
+}
+
 /// After a restart or flush, earlier holders reclaim their locks by writing their entries again. A
 /// holder that finds our entry in the record concludes that it has lost the lock. We can learn of a
 /// flush only after our entry has been written, so we remove the entry at once, even before we ask

@@ -26,6 +26,9 @@ class EvictionCheck {
   [[nodiscard]] bool is_needed(std::uint64_t incarnation) const noexcept {
     return incarnation != 0 && incarnation != non_evicting_incarnation_.load();
   }
+  /// Finds out whether this run of memcached can evict, unless that is known. Concurrent calls
+  /// share a request. Throws Unavailable, ServerError.
+  void learn_settings(std::uint64_t incarnation, const std::string& key);
   /// Makes sure that the client knows of all evictions and flushes before `time`. Concurrent calls
   /// share a request. Throws Unavailable, ServerError.
   void cover(Clock::time_point time, std::uint64_t incarnation, const std::string& key);

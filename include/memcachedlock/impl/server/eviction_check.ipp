@@ -7,17 +7,29 @@
 
 namespace memcachedlock::detail {
 
+void EvictionCheck::learn_settings(std::uint64_t incarnation, const std::string& key) {
+  // A warm restart (-e) in a container keeps the incarnation, so a server that is being refused may
+  // have been restarted with -M.
+  const auto is_due = [&] {
+    return is_needed(incarnation) &&
+           (incarnation != known_incarnation_.load() || Clock::now() >= retry_settings_at_.load() ||
+            clock_reader_.has_evicted());
+  };
+  const auto check = [&] {
+    if (is_due()) read_settings(key);
+  };
+  if (is_due()) (void)single_flight_.get(name_, options_).run(key, std::cref(check));
+}
+
 void EvictionCheck::cover(Clock::time_point time, std::uint64_t incarnation,
                           const std::string& key) {
   const auto is_due = [&] {
     return is_needed(incarnation) && clock_reader_.last_check_sent_at() < time;
   };
   const auto check = [&] {
-    if (incarnation != known_incarnation_.load() || Clock::now() >= retry_settings_at_.load())
-      read_settings(key);
     if (!is_due()) return;
-    (void)sender_.execute(key,
-                          [&](Connection& connection) { return clock_reader_.read(connection); });
+    (void)sender_.execute(
+        key, [&](Connection& connection) { return clock_reader_.read_and_check(connection); });
   };
   // Another thread's request may have been sent before `time`, and then proves nothing.
   while (is_due() && !single_flight_.get(name_, options_).run(key, std::cref(check))) {
@@ -30,7 +42,10 @@ void EvictionCheck::read_settings(const std::string& key) {
     clock_reader_.read_if_unchecked(connection);
     const std::uint64_t incarnation = connection.incarnation();
     try {
-      if (connection.read_settings()["evictions"] == "off") non_evicting_incarnation_ = incarnation;
+      if (connection.read_settings()["evictions"] == "off") {
+        if (clock_reader_.has_evicted()) clock_reader_.read_evictions_afresh(connection);
+        non_evicting_incarnation_ = incarnation;
+      }
       retry_settings_at_ = Clock::time_point::max();
     } catch (const Failure&) {
       retry_settings_at_ = Clock::now() + std::chrono::minutes(1);
