@@ -20,6 +20,16 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   if (waiter && (!waiter->starts_with(process) || ReleaseHintMessage::encode(*waiter) != text)) {
     std::abort();
   }
+  if (const auto introduction = IntroductionMessage::decode(text)) {
+    const auto same = IntroductionMessage::decode(introduction->encode());
+    if (!same || same->name != introduction->name) std::abort();
+  }
+  if (const auto departure = DepartureMessage::decode(text)) {
+    const auto same = DepartureMessage::decode(departure->encode());
+    if (!same || same->proof != departure->proof ||
+        same->finished_in_epoch != departure->finished_in_epoch)
+      std::abort();
+  }
   const auto message = GrantMessage::decode(text, process);
   if (!message) return 0;
   if (!message->acquisition_id.starts_with(process) || size > GrantMessage::max_size) std::abort();

@@ -157,6 +157,16 @@ for variant in SEEN FRESH_LEASE FRESH_GRACE AS_CONFIRMED NO_EXTEND LATE_RELEASE 
   expect wrong "reuse: $variant" -D$variant
 done
 
+model=direct.pml
+expect right "direct: 3 clients, a server list change" -DMOVE
+expect right "direct: 3 clients, a new fencing epoch" -DEPOCH
+expect wrong "direct: OLD_METADATA" -DMOVE -DOLD_METADATA
+expect wrong "direct: ANY_EPOCH" -DEPOCH -DANY_EPOCH
+for variant in ANY_SENDER FROM_WAITER BEFORE_END NOT_ALONE GIVEN_UP FROM_MESSAGE FROM_POLL \
+  KEEP_AHEAD EARLY_TOKEN; do
+  expect wrong "direct: $variant" -D$variant
+done
+
 model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"

@@ -32,6 +32,29 @@ TEST(GrantMessages, AreReadAsTheyWereWritten) {
   EXPECT_EQ(message->grant.record, some().record);
 }
 
+TEST(NeighborMessages, AreReadAsTheyWereWrittenAndRevealNoId) {
+  const EntrySecrets secrets(process + ".0");
+  EXPECT_NE(secrets.name, secrets.proof);
+  EXPECT_NE(secrets.proof, EntrySecrets(process + ".1").proof);
+  const std::string introduction = IntroductionMessage{secrets.name, "7f000001.5000"}.encode();
+  EXPECT_EQ(introduction, "mcl-behind1 " + secrets.name + " 7f000001.5000");
+  EXPECT_EQ(IntroductionMessage::decode(introduction).value_or(IntroductionMessage{}).encode(),
+            introduction);
+  for (const char* const end : {" leaving", " finished 0", " finished 17"}) {
+    const std::string departure = "mcl-ahead1 " + secrets.proof + end;
+    EXPECT_EQ(DepartureMessage::decode(departure).value_or(DepartureMessage{}).encode(), departure);
+    EXPECT_EQ((introduction + departure).find(process), std::string::npos);
+  }
+}
+
+TEST(NeighborMessages, CannotStandInForOtherNotifications) {
+  for (const char* const end : {"", " finished", " finished x", " finished 1 2", " done 1"})
+    EXPECT_FALSE(DepartureMessage::decode("mcl-ahead1 " + process + end)) << end;
+  EXPECT_FALSE(DepartureMessage::decode("mcl-ahead1 " + process + ".0 finished 1"));
+  EXPECT_FALSE(DepartureMessage::decode("mcl-next1 " + process + " leaving"));
+  EXPECT_FALSE(IntroductionMessage::decode("mcl-behind1 short 7f000001.5000"));
+}
+
 TEST(GrantMessages, OfOthersAreNotRead) {
   const std::string good = GrantMessage::encode(process + ".0", some());
   for (std::size_t at = 0; at < std::string("mcl-grant1 ").size() + process.size(); ++at) {

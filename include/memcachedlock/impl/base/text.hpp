@@ -36,6 +36,9 @@ bool may_be_private_key(std::string_view text);
 /// Returns the excerpt() of a setting, or "..." if the setting may be a private key.
 std::string redacted_setting(std::string_view text);
 
+/// Returns the SHA-256 of the text in hex.
+std::string hex_digest(std::string_view text);
+
 /// Returns the text unchanged if it is printable ASCII without spaces or '^', is at most
 /// `max_length` bytes long, and does not look like a digest. Otherwise returns its SHA-256 in hex.
 /// Distinct inputs therefore yield distinct tokens.

@@ -118,13 +118,17 @@ std::string redacted_setting(std::string_view text) {
   return may_be_private_key(text) ? "..." : excerpt(text);
 }
 
+std::string hex_digest(std::string_view text) {
+  return fmt::format("{:02x}", fmt::join(sha256(text), ""));
+}
+
 std::string to_safe_token(std::string_view text, std::size_t max_length) {
   const auto is_safe_character = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (text.size() <= max_length && !is_digest(text) &&
       std::all_of(text.begin(), text.end(), is_safe_character)) {
     return std::string(text);
   }
-  return fmt::format("{:02x}", fmt::join(sha256(text), ""));
+  return hex_digest(text);
 }
 
 bool is_digest(std::string_view text) {

@@ -120,10 +120,15 @@ class Contender {
   Contended report_contention(Record record, const AcquireState& state, const Response& response);
   /// Completes the acquire after a notification that we were granted the lock.
   AttemptResult accept_grant_notice(const GrantNotice& grant);
+  /// Starts on the predecessor's word that it has finished, if it has said so and that is safe.
+  [[nodiscard]] std::optional<AttemptResult> accept_direct_handoff();
+  [[nodiscard]] AttemptResult start_on_notice(const GrantNotice& grant, Record record,
+                                              std::chrono::milliseconds lease);
   /// Returns the length of the lease with which a granted waiter may start right away, or nothing
   /// if it must confirm its grant first (entry/grant_decision.hpp).
   [[nodiscard]] std::optional<std::chrono::milliseconds> short_lease(const Entry& our_entry,
-                                                                     bool has_same_metadata) const;
+                                                                     bool has_same_metadata,
+                                                                     bool is_direct = false) const;
   /// Like short_lease(), for an entry that we have read ourselves.
   [[nodiscard]] std::optional<std::chrono::milliseconds> short_lease_after_read(
       const Entry& our_entry, const Snapshot& snapshot) const;

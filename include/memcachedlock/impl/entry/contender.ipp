@@ -21,7 +21,9 @@
 #include <atomic>
 #include <cassert>
 #include <exception>
+#include <span>
 #include <utility>
+#include <vector>
 
 #include "../platform/process.hpp"
 #include "../server/markers.hpp"
@@ -157,6 +159,7 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
     if (entry_.has_prefetched_response())
       return process_response(entry_.take_prefetched_response());
     if (const auto grant = entry_.take_grant()) return accept_grant_notice(*grant);
+    if (auto result = accept_direct_handoff()) return *std::move(result);
     if (auto response = entry_.confirm_if_hinted())
       return process_response(*std::move(response), GrantKind::notified);
 
@@ -536,16 +539,49 @@ AttemptResult Contender::accept_grant_notice(const GrantNotice& grant) {
       *our_entry, entry_.queue_wait().is_same_metadata(grant.metadata_id, grant.metadata_cas));
   if (!lease) return process_response(entry_.renew(*our_entry));
 
-  // The notification contains only our entry. If the record has other entries, add a placeholder
-  // for them, so that the release does not treat us as the only entry and delete the item. The
-  // placeholder never reaches the server, because snapshot_from() has made the CAS id
-  // unusable for a rewrite.
-  if (!grant.is_only_entry) {
-    record->entries.push_back(entry_of(lock_request(), "others"));
-    record->entries.back().capacity = exclusive;
+  return start_on_notice(grant, *std::move(record), *lease);
+}
+
+std::optional<AttemptResult> Contender::accept_direct_handoff() {
+  const Record* const queue = entry_.take_direct_handoff();
+  if (queue == nullptr) return std::nullopt;
+  const Entry& our_entry = *queue->find(entry_.id());
+  const auto lease = short_lease(our_entry, /*has_same_metadata=*/true, /*is_direct=*/true);
+  if (!lease) return std::nullopt;
+
+  std::vector<std::string> finished_ids;
+  for (const Entry& ahead : std::span(queue->entries.data(), &our_entry))
+    finished_ids.push_back(ahead.acquisition_id);
+  Record record;
+  record.expiry = queue->expiry;
+  record.entries = {our_entry};
+  record.hold = queue->hold;
+
+  const Notifier& notifier = routed_lock().server().notifier();
+  entry_.note_holder(our_entry, GrantKind::notified);
+  notifier.note_grant(GrantKind::notified, /*by_datagram=*/true);
+  notifier.socket().note_early_start(entry_.id());
+  AttemptResult result =
+      start_on_notice({.record = {}, .is_only_entry = false}, std::move(record), *lease);
+  if (auto* const granted = std::get_if<Granted>(&result)) {
+    granted->is_unverified = true;
+    granted->finished_ids = std::move(finished_ids);
   }
-  return validate_and_complete_grant(entry_.queue_wait().snapshot_from(grant), *std::move(record),
-                                     entry_.queue_wait().last_poll().sent_at, *lease,
+  return result;
+}
+
+/// `record` contains only our entry. If the stored record has other entries, add a placeholder for
+/// them, so that the release does not treat us as the only entry and delete the item. The
+/// placeholder never reaches the server, because snapshot_from() has made the CAS id unusable for a
+/// rewrite.
+AttemptResult Contender::start_on_notice(const GrantNotice& grant, Record record,
+                                         milliseconds lease) {
+  if (!grant.is_only_entry) {
+    record.entries.push_back(entry_of(lock_request(), "others"));
+    record.entries.back().capacity = exclusive;
+  }
+  return validate_and_complete_grant(entry_.queue_wait().snapshot_from(grant), std::move(record),
+                                     entry_.queue_wait().last_poll().sent_at, lease,
                                      GrantConfirmation::pending);
 }
 
@@ -558,8 +594,8 @@ std::optional<milliseconds> Contender::short_lease_after_read(const Entry& our_e
                      entry_.queue_wait().is_same_metadata(metadata->id, snapshot.metadata->cas.id));
 }
 
-std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
-                                                   bool has_same_metadata) const {
+std::optional<milliseconds> Contender::short_lease(const Entry& our_entry, bool has_same_metadata,
+                                                   bool is_direct) const {
   const auto& metadata = entry_.queue_wait().metadata();
   const auto lease = decide_short_lease(
       {.exposes_lease = spec().exposes_lease,
@@ -569,6 +605,7 @@ std::optional<milliseconds> Contender::short_lease(const Entry& our_entry,
            home_servers_.first() || (metadata && home_servers_.needs_other_server(*metadata)),
        .has_same_metadata = has_same_metadata,
        .has_unacked_write = entry_.writer().unacked_writes() > 0,
+       .is_direct = is_direct,
        .requested_lease = entry_.writer().lease(),
        .recorded_lease = our_entry.lease,
        .last_poll = entry_.queue_wait().last_poll(),

@@ -21,6 +21,8 @@ struct LastPoll {
   Clock::time_point sent_at{};
   /// The END of the waiter's entry does not pass before this time.
   Clock::time_point entry_valid_until{};
+  /// Until this time, the waiter is not removed as inactive along with an entry ahead of it.
+  Clock::time_point active_until{};
   /// Whether memcached keeps the item for at least the confirmation grace after the poll.
   bool item_outlives_grace = false;
 };
@@ -33,6 +35,8 @@ struct GrantInputs {
   /// The grant was read along with the same server metadata as at the start of the wait.
   bool has_same_metadata = false;
   bool has_unacked_write = false;
+  /// The grant is a direct handoff, so the record may still show other entries ahead of ours.
+  bool is_direct = false;
   std::chrono::milliseconds requested_lease{0};
   std::chrono::milliseconds recorded_lease{0};  ///< the LEASE_MS of the waiter's entry
   LastPoll last_poll = {};
@@ -63,7 +67,8 @@ struct GrantInputs {
   if (inputs.recorded_lease < max_length) return std::nullopt;
 
   const LastPoll& poll = inputs.last_poll;
-  const auto end = std::min(poll.sent_at + max_length, poll.entry_valid_until);
+  auto end = std::min(poll.sent_at + max_length, poll.entry_valid_until);
+  if (inputs.is_direct) end = std::min(end, poll.active_until);
   const bool has_time_to_confirm = end - inputs.now >= max_length / 2;
   if (!has_time_to_confirm || !poll.item_outlives_grace) return std::nullopt;
   return std::chrono::floor<std::chrono::milliseconds>(end - poll.sent_at);

@@ -10,6 +10,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
@@ -52,7 +53,12 @@ struct Granted {
   /// confirmed the grant in memcached.
   std::chrono::milliseconds lease{0};
   bool confirmed = true;
-  bool is_entry_reused = false;  ///< another thread has passed its entry on without a request
+  /// Whether the lock comes straight from the previous holder, so that no response of memcached has
+  /// shown this grant. It then has no fencing token until its first renewal.
+  bool is_unverified = false;
+  /// The entries that were ahead of a waiter that got a direct handoff. All have finished, but the
+  /// record may still show them.
+  std::vector<std::string> finished_ids = {};
   Cohort cohort = {};
   bool needs_no_other_server = true;  ///< the lock need not be held at another server
   /// The number of writes to the entry that got no response and may still take effect.
@@ -94,6 +100,9 @@ struct HeldEntry {
   [[nodiscard]] bool needs_check_before_append(Clock::time_point now) const {
     return lock->cluster->options().best_effort || now - since > max_unchecked_hold;
   }
+  /// Tells the waiter directly behind us that we are about to release the lock. With
+  /// `offers_handoff`, that waiter may start at once. Call it only after the work has ended.
+  void announce_departure(bool offers_handoff) MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Unless the lease is
   /// exposed, an evicted entry may be reported as released. Throws Unavailable, ServerError.
   Release release(bool is_exposed = true) MCL_REQUIRES(mutex);
@@ -119,7 +128,9 @@ struct HeldEntry {
   /// they will wait.
   void note_hold() const;
 
-  FencingToken fence;  ///< must not change once the entry is shared with other threads
+  /// The sequence is 0 until the first renewal of an unverified grant, which sets it under `mutex`.
+  /// Otherwise the token must not change once the entry is shared with other threads.
+  FencingToken fence;
   const RoutedLock lock;
   const std::string acquisition_id;
   const HomeServer home;
@@ -146,6 +157,8 @@ struct HeldEntry {
   /// increment the entry's `count`.
   unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
+  /// Granted::finished_ids, until a renewal has removed them.
+  std::vector<std::string> finished_ids MCL_GUARDED_BY(mutex);
   /// A cache generation of the server in which the entry is known to have existed.
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
   /// The incarnation of the server that stored the entry before it was reclaimed. A reclaim sets

@@ -14,6 +14,7 @@
 #include "../wire/record.hpp"
 #include "entry_writer.hpp"
 #include "grant_decision.hpp"
+#include "predecessor.hpp"
 
 namespace memcachedlock::detail {
 
@@ -34,7 +35,10 @@ class QueueWait {
   std::chrono::milliseconds begin(const std::string& acquisition_id,
                                   Clock::time_point enqueued_at = {});
   /// Ends the wait, so that any later notification of a grant is ignored.
-  void end() noexcept { pending_grant_.reset(); }
+  void end() noexcept {
+    pending_grant_.reset();
+    predecessor_.forget();
+  }
   /// Returns how long the queue entry stays valid after its last write.
   [[nodiscard]] std::chrono::milliseconds entry_lifetime() const noexcept {
     return entry_lifetime_;
@@ -56,8 +60,13 @@ class QueueWait {
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
-  [[nodiscard]] bool is_notified() const { return pending_grant_ && pending_grant_->is_notified(); }
-  [[nodiscard]] bool take_hint() { return pending_grant_ && pending_grant_->take_hint(); }
+  [[nodiscard]] bool is_notified() const {
+    return (pending_grant_ && pending_grant_->is_notified()) || predecessor_.has_news();
+  }
+  [[nodiscard]] bool take_hint();
+  /// Returns whether the predecessor has offered a direct handoff that this waiter may accept,
+  /// provided that it can take a short lease.
+  [[nodiscard]] bool take_direct_handoff();
   [[nodiscard]] std::optional<GrantNotice> take_grant();
   /// Records that the acquire has learned of its grant. Returns true only on the first call of a
   /// wait.
@@ -72,13 +81,17 @@ class QueueWait {
   }
 
  private:
+  [[nodiscard]] bool wants_hint() const;
+
   const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
+  Predecessor predecessor_;
   Clock::time_point enqueued_at_{};  // a time just before the entry was written
   LastPoll last_poll_;
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
+  bool did_last_poll_show_same_metadata_ = false;
   bool has_notify_address_ = false;
   bool has_seen_grant_ = false;
   std::chrono::milliseconds entry_lifetime_{0};

@@ -1,9 +1,11 @@
 #include "queue_wait.hpp"
 
 #include <algorithm>
+#include <span>
 #include <utility>
 
 #include "../spec/lifetimes.hpp"
+#include "../waiting/entry_observations.hpp"
 
 namespace memcachedlock::detail {
 
@@ -32,12 +34,14 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   incarnation_ = 0;
   has_notify_address_ = has_seen_grant_ = false;
   entry_lifetime_ = std::max(lock_->options.timeout, min_initial_entry_lifetime);
-  // An early confirmation also sets the END of the wait, so the lease must be long enough for that
-  // purpose. This excludes unexposed leases, which need no confirmation anyway.
-  const bool wants_hint =
-      lock_->first_lease >= min_initial_entry_lifetime && lock_->first_lease <= max_hinted_lease;
-  if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_, wants_hint);
+  if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_, wants_hint());
   return entry_lifetime_;
+}
+
+/// An early confirmation also sets the END of the wait, so the lease must be long enough for that
+/// purpose. This excludes unexposed leases, which need no confirmation anyway.
+bool QueueWait::wants_hint() const {
+  return lock_->first_lease >= min_initial_entry_lifetime && lock_->first_lease <= max_hinted_lease;
 }
 
 milliseconds QueueWait::extend_entry_lifetime() {
@@ -57,9 +61,34 @@ void QueueWait::note_poll(const Record& record, const Entry& our_entry, const Re
   } else if (our_entry.end >= last_write.end && our_entry.count >= last_write.count) {
     last_poll_.entry_valid_until = last_write.started + entry_lifetime_;
   }
-  if (!response.snapshot.was_metadata_requested || metadata_) return;
-  metadata_ = response.snapshot.metadata;
-  incarnation_ = response.snapshot.incarnation;
+
+  auto min_grace = confirmation_grace;
+  for (const Entry& ahead : std::span(record.entries.data(), &our_entry))
+    min_grace = std::min(min_grace, grant_confirmation_timeout(ahead));
+  last_poll_.active_until = last_write.started + min_grace;
+  if (pending_grant_ && (wants_hint() || lock_->accepts_direct_handoff()))
+    predecessor_.follow(record, our_entry, lock_.server().notifier(), wake_, wants_hint());
+
+  const std::optional<VersionedMetadata>& metadata = response.snapshot.metadata;
+  if (response.snapshot.was_metadata_requested && !metadata_) {
+    metadata_ = metadata;
+    incarnation_ = response.snapshot.incarnation;
+  }
+  did_last_poll_show_same_metadata_ =
+      metadata && metadata->parsed && is_same_metadata(metadata->parsed->id, metadata->cas.id);
+}
+
+bool QueueWait::take_hint() {
+  const bool is_hinted_by_predecessor = predecessor_.take_hint();
+  return (pending_grant_ && pending_grant_->take_hint()) || is_hinted_by_predecessor;
+}
+
+bool QueueWait::take_direct_handoff() {
+  const auto epoch = predecessor_.take_handoff();
+  if (!epoch || !lock_->accepts_direct_handoff()) return false;
+  // Best-effort mode has neither metadata nor fencing tokens.
+  return lock_->cluster->options().best_effort ||
+         (did_last_poll_show_same_metadata_ && metadata_->parsed->fencing_epoch == *epoch);
 }
 
 bool QueueWait::is_notifiable() const {

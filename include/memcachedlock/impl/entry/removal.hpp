@@ -2,6 +2,7 @@
 #pragma once
 
 #include <optional>
+#include <span>
 #include <string>
 
 #include "../server/server.hpp"
@@ -36,9 +37,12 @@ enum class RemoveBy {
 /// `cache_generation` was recorded, in which case it is `lost`. In best-effort mode, it is
 /// `released` if this call has read a record that still contained the entry, or with
 /// RemoveBy::append.
+///
+/// Also removes those of `finished_ids` that the record still shows after an appended removal.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
-                     const CacheGeneration& cache_generation = {});
+                     const CacheGeneration& cache_generation = {},
+                     std::span<const std::string> finished_ids = {});
 
 /// Removes another process's entry, unless that entry was renewed since the caller saw it with this
 /// `count`. Returns true if the record exists and no longer contains the entry.

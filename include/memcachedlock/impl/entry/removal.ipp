@@ -29,13 +29,15 @@ Snapshot append_to_record(Server& server, const Key& key, std::string log_ops,
 class EntryRemover {
  public:
   EntryRemover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
-               Cas cas, const CacheGeneration& cache_generation)
+               Cas cas, const CacheGeneration& cache_generation,
+               std::span<const std::string> finished_ids)
       : server_(server),
         key_(key),
         acquisition_id_(acquisition_id),
         record_(record),
         cas_(cas),
-        cache_generation_(cache_generation) {}
+        cache_generation_(cache_generation),
+        finished_ids_(finished_ids) {}
 
   Release run(RemoveBy method) {
     has_entry_lasted_ = method == RemoveBy::append;
@@ -129,10 +131,23 @@ class EntryRemover {
     auto [state, vacated] = handle_removal(server_, key_, acquisition_id_, snapshot, record_, cas_);
     if (state == RemovalResult::State::still_present) return std::nullopt;
 
-    if (vacated) clean_up_record(server_, key_, *std::move(vacated), snapshot.lock->cas);
+    if (vacated && !remove_finished_entries(*vacated))
+      clean_up_record(server_, key_, *std::move(vacated), snapshot.lock->cas);
     if (state == RemovalResult::State::removed) return Release::released;
     if (state == RemovalResult::State::unknown) may_have_removed_entry_ = true;
     return outcome_for_missing_entry(snapshot);
+  }
+
+  /// Returns whether `record` still shows a predecessor, whose own release is then late or lost.
+  bool remove_finished_entries(const Record& record) {
+    bool has_found_one = false;
+    for (const std::string& id : finished_ids_) {
+      if (!record.includes(id)) continue;
+      Record last_view = record;
+      (void)remove_entry(server_, key_, id, last_view, {}, RemoveBy::append);
+      has_found_one = true;
+    }
+    return has_found_one;
   }
 
   std::optional<Release> rewrite_without_entry() {
@@ -165,6 +180,7 @@ class EntryRemover {
   Record& record_;  // the record as last read; `cas_` is its CAS id
   Cas cas_;
   const CacheGeneration& cache_generation_;
+  std::span<const std::string> finished_ids_;
   // Whether one of our requests had an unknown result, and so may have removed the entry.
   bool may_have_removed_entry_ = false;
   // Whether a read has shown, or the caller assumes, that the entry lasted until this removal.
@@ -231,8 +247,10 @@ void clean_up_record(Server& server, const Key& key, Record record, const Cas& c
 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy method,
-                     const CacheGeneration& cache_generation) {
-  return EntryRemover(server, key, acquisition_id, record, cas, cache_generation).run(method);
+                     const CacheGeneration& cache_generation,
+                     std::span<const std::string> finished_ids) {
+  return EntryRemover(server, key, acquisition_id, record, cas, cache_generation, finished_ids)
+      .run(method);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,

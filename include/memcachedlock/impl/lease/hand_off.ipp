@@ -99,7 +99,8 @@ Handoff make_handoff_reusing_entry(const HeldEntry& held_entry, milliseconds lea
                                         .started = held_entry.until.load() - lease,
                                         .lease = lease,
                                         .confirmed = false,
-                                        .is_entry_reused = true,
+                                        .is_unverified = true,
+                                        .finished_ids = held_entry.finished_ids,
                                         .cohort = {cohort.handoff_count + 1, cohort.since}});
   return handoff;
 }

@@ -203,7 +203,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
  protected:
   friend class Reservation;  // It moves the lease into and out of State::reserved.
 
-  KeyLease(RoutedLock lock, std::chrono::milliseconds granted_length, bool is_entry_reused);
+  KeyLease(RoutedLock lock, std::chrono::milliseconds granted_length, bool is_unverified);
 
   /// Called at each run of the watchdog, the background task that reports a loss. Returns when to
   /// run it next, or nullopt to stop it. Overrides may do additional work, but must not send

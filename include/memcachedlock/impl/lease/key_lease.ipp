@@ -33,9 +33,9 @@ constexpr const char* fail_open_timeout_advice =
 
 }  // namespace
 
-KeyLease::KeyLease(RoutedLock lock, milliseconds granted_length, bool is_entry_reused)
+KeyLease::KeyLease(RoutedLock lock, milliseconds granted_length, bool is_unverified)
     : lock_(std::move(lock)),
-      renewal_policy_(*lock_, granted_length, is_entry_reused),
+      renewal_policy_(*lock_, granted_length, is_unverified),
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {

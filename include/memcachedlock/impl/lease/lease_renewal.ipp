@@ -70,15 +70,17 @@ LeaseRenewal::WriteMethod LeaseRenewal::write_method_for_retry(const Entry& entr
 RecordWrite LeaseRenewal::append_request(const Entry& entry) const {
   RecordWrite request{
       .key = &held_entry_->lock->key, .command = Command::append, .wait = lease_length_};
+  held_entry_->mutex.assert_held();
   const bool has_bounded_flag = lease_length_ <= entry.lease;
   if (is_reservation_) {
     append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, expiry_filled_at_send,
                       has_bounded_flag);
     return request;
   }
+  for (const std::string& id : held_entry_->finished_ids) append_leave_op(request.log_ops, id);
   append_renew_op(request.log_ops, entry.acquisition_id, expiry_filled_at_send, has_bounded_flag);
   // Store the fencing token in the entry, so that inspect() can show it.
-  if (held_entry_->fence && !entry.fence && entry.owner() == "-")
+  if (held_entry_->fence.sequence != 0 && !entry.fence && entry.owner() == "-")
     append_fence_op(request.log_ops, entry.acquisition_id, held_entry_->fence);
   return request;
 }
@@ -112,7 +114,7 @@ RecordWrite LeaseRenewal::rewrite_request() {
   // Clamp at zero, because the wall clock may be wrong by decades.
   new_entry.since = std::max(acquired_at, milliseconds(0));
   new_entry.reserved = is_reservation_;
-  new_entry.fence = held_entry.fence;
+  if (held_entry.fence.sequence != 0) new_entry.fence = held_entry.fence;
   return request;
 }
 
@@ -125,6 +127,10 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   if (!first_request_sent_at_) first_request_sent_at_ = sent_at;
 
   auto record = parse_record(snapshot.lock);
+  // Every write of this renewal removes these entries, but a plain read may still show them.
+  for (const std::string& id : held_entry.finished_ids) {
+    if (record) record->remove(id);
+  }
   if (!record || !record->holds(held_entry.acquisition_id))
     return held_entry.cache_generation.may_have_ended_before(snapshot) ? Verdict::erased_by_restart
                                                                        : Verdict::lost;
@@ -191,6 +197,9 @@ bool LeaseRenewal::start_new_lease(const RenewalPolicy& policy) {
 
   held_entry_->until.store(end);
   held_entry_->confirmed = true;
+  held_entry_->finished_ids.clear();
+  if (FencingToken& fence = held_entry_->fence; fence.epoch != 0 && fence.sequence == 0)
+    fence.sequence = held_entry_->cas.id;
   return true;
 }
 

@@ -101,7 +101,7 @@ class SingleLease final : public KeyLease {
     return token ? token : FencingToken::unsupported();
   }
   [[nodiscard]] FencingToken fencing_token_for_events() const noexcept override {
-    return entries_.first().held_entry.fence;
+    return renewal_policy().may_lack_token() ? FencingToken{} : entries_.first().held_entry.fence;
   }
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] Clock::time_point valid_until() const override { return entries_.valid_until(); }

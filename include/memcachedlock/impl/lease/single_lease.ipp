@@ -22,7 +22,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock, granted.lease, granted.is_entry_reused),
+    : KeyLease(granted.lock, granted.lease, granted.is_unverified),
       cohort_(granted.cohort),
       entries_(*this, std::move(granted)) {}
 
@@ -93,6 +93,8 @@ void SingleLease::remove_or_hand_off(ReleaseCall& call, Await await) noexcept tr
       call.outcome = Release::released;
       return;
     }
+    held_entry.announce_departure(renewal_policy().is_entry_reusable() &&
+                                  spec().accepts_direct_handoff());
   }
 
   // The general path ends in HeldEntry::release(). Even an expired entry is removed, so that

@@ -130,7 +130,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
 };
 
 MajorityLease::MajorityLease(const RoutedLock& lock, Replicas replicas)
-    : KeyLease(lock, lock->options.timeout, /*is_entry_reused=*/false),
+    : KeyLease(lock, lock->options.timeout, /*is_unverified=*/false),
       replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_replica_held(replicas_[rank]))

@@ -22,7 +22,8 @@
 
 namespace memcachedlock::detail {
 
-/// Receives the grant notification for one acquisition id while that acquire waits. Thread-safe.
+/// Receives the notifications for one acquisition id while that acquire waits, or those that carry
+/// the EntrySecrets::proof of its predecessor. Thread-safe.
 class PendingGrant {
  public:
   /// `wake` is called when a grant or a wanted hint arrives. It may run on any thread and must not
@@ -40,8 +41,8 @@ class PendingGrant {
   /// Delivers a grant to the waiter with this acquisition id. Returns false if no such waiter
   /// exists.
   static bool deliver(std::string_view acquisition_id, GrantNotice grant);
-  /// Returns false if no such waiter exists, or if it wants no hint.
-  static bool deliver_hint(std::string_view acquisition_id);
+  /// Does nothing if no such waiter exists, or if it wants no hint.
+  static void deliver_hint(std::string_view acquisition_id);
 
  private:
   struct Registry;
@@ -95,6 +96,14 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// is queued behind it.
   [[nodiscard]] bool take_waiter_notice(const std::string& holder_id);
 
+  /// Tells `predecessor` where to announce its departure. Does not block.
+  void introduce(const Entry& waiter, const Entry& predecessor);
+  /// Sends a DepartureMessage to the waiter that has last introduced itself to this holder, if any.
+  void announce_departure(std::string_view holder_id,
+                          std::optional<std::uint64_t> finished_in_epoch);
+  /// Records that a waiter has started ahead of its notification, which is then not late.
+  void note_early_start(std::string_view waiter_id) { hinted_waiters_.add(waiter_id); }
+
   /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
   [[nodiscard]] bool is_disabled() const { return is_disabled_; }
   /// Whether other processes can notify this one. Always false before the first address() call. If
@@ -144,6 +153,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   static constexpr int max_unreliability_score = 8;
   static constexpr std::chrono::seconds reopen_interval{5};
 
+  static constexpr std::size_t max_remembered_messages = 64;
+
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
   void open_or_rebind_channel(const std::string& peer) MCL_REQUIRES(channel_mutex_);
@@ -152,6 +163,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void send(std::string_view notify_address, const std::string& message);
   enum class ReadUntil { first_grant, empty };
   void read_and_deliver(int socket, ReadUntil until);
+  void deliver_neighbor_message(std::string_view text);
 
   /// A bounded set of acquisition ids, which forgets the oldest one when it is full. Thread-safe.
   class RecentIds {
@@ -178,6 +190,8 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   RecentIds holders_with_waiters_;
   // These waiters may have the lock before their notification arrives, although it is not late.
   RecentIds hinted_waiters_;
+  // The most recent introductions. A waiter that is forgotten here gets an ordinary notification.
+  std::vector<IntroductionMessage> introductions_ MCL_GUARDED_BY(mutex_);
   int ipv4_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
   int ipv6_send_socket_ MCL_GUARDED_BY(mutex_) = -1;
 };

@@ -78,14 +78,13 @@ bool PendingGrant::deliver(std::string_view acquisition_id, GrantNotice grant) {
   return true;
 }
 
-bool PendingGrant::deliver_hint(std::string_view acquisition_id) {
+void PendingGrant::deliver_hint(std::string_view acquisition_id) {
   Registry& all = Registry::instance();
   const MutexLock lock(all.mutex);
   const auto waiter = all.by_acquisition_id.find(acquisition_id);
-  if (waiter == all.by_acquisition_id.end() || !waiter->second->wants_hint_) return false;
+  if (waiter == all.by_acquisition_id.end() || !waiter->second->wants_hint_) return;
   waiter->second->is_hinted_ = true;
   waiter->second->wake_();
-  return true;
 }
 
 namespace {
@@ -325,7 +324,7 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
 
 void NotificationSocket::hint_waiter(const Entry& waiter, bool notify_remote) {
   if (belongs_to_this_process(waiter.acquisition_id)) {
-    (void)PendingGrant::deliver_hint(waiter.acquisition_id);
+    PendingGrant::deliver_hint(waiter.acquisition_id);
   } else if (notify_remote) {
     send(waiter.notify_address, ReleaseHintMessage::encode(waiter.acquisition_id));
   }
@@ -339,10 +338,42 @@ void NotificationSocket::notify_holder_of_waiter(const Entry& holder) {
   }
 }
 
+void NotificationSocket::introduce(const Entry& waiter, const Entry& predecessor) {
+  const EntrySecrets secrets(predecessor.acquisition_id);
+  send(predecessor.notify_address,
+       IntroductionMessage{secrets.name, waiter.notify_address}.encode());
+}
+
+void NotificationSocket::announce_departure(std::string_view holder_id,
+                                            std::optional<std::uint64_t> finished_in_epoch) {
+  const EntrySecrets secrets(holder_id);
+  std::string address;
+  {
+    const MutexLock lock(mutex_);
+    std::erase_if(introductions_, [&](const IntroductionMessage& message) {
+      if (message.name == secrets.name) address = message.notify_address;
+      return message.name == secrets.name;
+    });
+  }
+  if (!address.empty()) send(address, DepartureMessage{secrets.proof, finished_in_epoch}.encode());
+}
+
+void NotificationSocket::deliver_neighbor_message(std::string_view text) {
+  if (auto introduction = IntroductionMessage::decode(text)) {
+    const MutexLock lock(mutex_);
+    if (introductions_.size() == max_remembered_messages)
+      introductions_.erase(introductions_.begin());
+    introductions_.push_back(*std::move(introduction));
+  } else if (const auto departure = DepartureMessage::decode(text)) {
+    PendingGrant::deliver_hint(departure->proof);
+    if (const auto epoch = departure->finished_in_epoch)
+      (void)PendingGrant::deliver(departure->proof, {.record = {}, .predecessor_epoch = epoch});
+  }
+}
+
 void NotificationSocket::RecentIds::add(std::string_view id) {
-  constexpr std::size_t max_ids = 64;
   const MutexLock lock(mutex_);
-  if (ids_.size() == max_ids) ids_.erase(ids_.begin());
+  if (ids_.size() == max_remembered_messages) ids_.erase(ids_.begin());
   ids_.emplace_back(id);
 }
 
@@ -439,10 +470,11 @@ void NotificationSocket::read_and_deliver(int socket, ReadUntil until) {
     const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
     if (size < 0) break;
     const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
+    deliver_neighbor_message(text);
     if (const auto holder_id = WaiterArrivedMessage::decode(text, process_random_id()))
       holders_with_waiters_.add(*holder_id);
-    const auto waiter_id = ReleaseHintMessage::decode(text, process_random_id());
-    if (waiter_id && PendingGrant::deliver_hint(*waiter_id)) hinted_waiters_.add(*waiter_id);
+    if (const auto waiter_id = ReleaseHintMessage::decode(text, process_random_id()))
+      PendingGrant::deliver_hint(*waiter_id);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
     if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {

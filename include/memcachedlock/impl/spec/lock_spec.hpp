@@ -108,13 +108,12 @@ struct LockSpec {
   [[nodiscard]] bool is_fail_open() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
-  /// Returns whether a thread may pass the lock to the next thread of this process without a
-  /// request, by letting it take over the same entry in memcached. Both threads then have the
-  /// same fencing token, which only an observer can see, and which `max_pending` permits.
-  [[nodiscard]] bool may_reuse_entry() const {
-    if (exposes_lease) return false;
-    const bool are_tokens_observed = cluster->options().observer && !cluster->options().best_effort;
-    return (!are_tokens_observed || options.max_pending > 0) && !has_shared_owner();
+  /// Returns whether a call may start without a request of its own, by taking over the entry of
+  /// another thread of this process.
+  [[nodiscard]] bool may_reuse_entry() const { return !exposes_lease && !has_shared_owner(); }
+  /// Returns whether a waiter may start as soon as its predecessor says that it has finished.
+  [[nodiscard]] bool accepts_direct_handoff() const {
+    return may_reuse_entry() && capacity == exclusive;
   }
   /// Returns whether the owner may acquire the lock again while holding it.
   [[nodiscard]] bool is_reentrant() const noexcept { return type != LockType::lock; }

@@ -49,8 +49,7 @@ constexpr std::chrono::milliseconds max_lease_shortfall(std::chrono::millisecond
 class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
-  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length,
-                bool is_entry_reused);
+  RenewalPolicy(const LockSpec& spec, std::chrono::milliseconds granted_length, bool is_unverified);
 
   /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
@@ -59,8 +58,10 @@ class RenewalPolicy {
   [[nodiscard]] bool is_provisional_and_growing() const noexcept {
     return flags_.load() == all_flags;
   }
-  /// Returns whether the next holder may reuse this lease's entry, and with it the fencing token.
+  /// Returns whether the next holder may reuse this lease's entry.
   [[nodiscard]] bool is_entry_reusable() const;
+  /// Returns whether the lease may still lack a fencing token, which a renewal provides.
+  [[nodiscard]] bool may_lack_token() const noexcept { return is_unverified_ && is_unexposed(); }
   /// Returns the time until which an expired lease can still be renewed: limit() for a provisional
   /// lease, and a time in the past otherwise. Such a late renewal is safe because no application
   /// code relies on a provisional lease, and finding the entry still in memcached proves that no
@@ -130,7 +131,7 @@ class RenewalPolicy {
   [[nodiscard]] static unsigned initial_flags(const LockSpec& spec);
 
   const LockSpec& spec_;
-  const bool is_entry_reused_;
+  const bool is_unverified_;
   const Clock::time_point acquired_at_ = Clock::now();
   // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
   // be sequentially consistent, because give_up_if_unexposed() relies on their order when it

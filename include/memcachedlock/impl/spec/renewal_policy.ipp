@@ -36,10 +36,9 @@ FirstLease first_lease_of(const ZLockOptions& options, Exposure exposure) noexce
           .is_unexposed = true};
 }
 
-RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length,
-                             bool is_entry_reused)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec, milliseconds granted_length, bool is_unverified)
     : spec_(spec),
-      is_entry_reused_(is_entry_reused),
+      is_unverified_(is_unverified),
       flags_(initial_flags(spec)),
       full_length_(spec.options.timeout),
       current_length_(granted_length),
@@ -55,8 +54,8 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   return spec.has_provisional_lease() ? all_flags : growing;
 }
 
-/// In a handoff, the next thread may reuse this lease's entry and its fencing token only if no
-/// application code has seen that token. Calling use_full_length() on a provisional lease also
+/// In a handoff, the next thread may reuse this lease's entry only if no application code has
+/// seen its fencing token. Calling use_full_length() on a provisional lease also
 /// prevents reuse, because it means that other code is about to rely on the lease.
 bool RenewalPolicy::is_entry_reusable() const {
   const unsigned flags = flags_.load();
@@ -65,8 +64,8 @@ bool RenewalPolicy::is_entry_reusable() const {
 
 bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.exposes_lease) return false;
-  // A reused entry may have been broken or evicted before this call began.
-  if (is_provisional() || (is_unexposed() && is_entry_reused_)) return true;
+  // An unverified entry may also have been broken or evicted before this call began.
+  if (is_provisional() || may_lack_token()) return true;
   // With `max_pending`, a nested lock gets a full lease whether or not the entry was reused.
   if (spec_.options.max_pending > 0 && is_entry_reusable()) return true;
 

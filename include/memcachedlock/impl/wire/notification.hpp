@@ -19,6 +19,8 @@ struct GrantNotice {
   std::uint64_t metadata_cas = 0;
   bool is_only_entry = true;  ///< Whether the stored record has no other entries.
   bool by_datagram = false;   ///< Whether the notice came from another process.
+  /// The predecessor's fencing epoch in a direct handoff, whose notice has no other content.
+  std::optional<std::uint64_t> predecessor_epoch = {};
 };
 
 /// The datagram that delivers a GrantNotice to the waiter with this acquisition id. It consists of
@@ -56,6 +58,36 @@ struct ReleaseHintMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
   [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,
                                                               std::string_view process_secret);
+};
+
+/// Two secrets that stand for an acquisition id in the datagrams between neighbors in a queue. Only
+/// a client that has read the record can compute them, and they do not reveal the id.
+struct EntrySecrets {
+  explicit EntrySecrets(std::string_view acquisition_id);
+
+  std::string name;   ///< Addresses the entry in an IntroductionMessage.
+  std::string proof;  ///< Authenticates the entry's DepartureMessage.
+};
+
+/// The datagram that tells an entry where to reach the waiter directly behind it. It consists of
+/// `mcl-behind1`, the entry's EntrySecrets::name, and the waiter's notification address.
+struct IntroductionMessage {
+  std::string name;
+  std::string notify_address;
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static std::optional<IntroductionMessage> decode(std::string_view text);
+};
+
+/// The datagram with which a holder that is sending its release answers an introduction. It
+/// consists of `mcl-ahead1` and the holder's EntrySecrets::proof, followed by `leaving` for a mere
+/// hint, or by `finished` and the holder's fencing epoch for a direct handoff.
+struct DepartureMessage {
+  std::string proof;
+  std::optional<std::uint64_t> finished_in_epoch;
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static std::optional<DepartureMessage> decode(std::string_view text);
 };
 
 }  // namespace memcachedlock::detail

@@ -4,6 +4,7 @@
 
 #include <cassert>
 
+#include "../base/text.hpp"
 #include "words.hpp"
 
 namespace memcachedlock::detail {
@@ -13,6 +14,10 @@ namespace {
 constexpr std::string_view grant_message_prefix = "mcl-grant1 ";
 constexpr std::string_view waiter_message_prefix = "mcl-queue1 ";
 constexpr std::string_view hint_message_prefix = "mcl-next1 ";
+constexpr std::string_view introduction_tag = "mcl-behind1";
+constexpr std::string_view departure_tag = "mcl-ahead1";
+// Each secret is half of a SHA-256 digest in hex.
+constexpr std::size_t secret_size = 32;
 
 bool constant_time_equals(std::string_view one, std::string_view other) {
   assert(one.size() == other.size());
@@ -84,6 +89,38 @@ std::string ReleaseHintMessage::encode(std::string_view acquisition_id) {
 std::optional<std::string_view> ReleaseHintMessage::decode(std::string_view text,
                                                            std::string_view process_secret) {
   return authenticated_payload(text, hint_message_prefix, process_secret);
+}
+
+EntrySecrets::EntrySecrets(std::string_view acquisition_id)
+    : name(hex_digest(acquisition_id)), proof(name, secret_size) {
+  name.resize(secret_size);
+}
+
+std::string IntroductionMessage::encode() const {
+  return fmt::format("{} {} {}", introduction_tag, name, notify_address);
+}
+
+std::optional<IntroductionMessage> IntroductionMessage::decode(std::string_view text) {
+  if (next_word(text) != introduction_tag) return {};
+  const std::string_view name = next_word(text);
+  if (name.size() != secret_size) return {};
+  return IntroductionMessage{std::string(name), std::string(text)};
+}
+
+std::string DepartureMessage::encode() const {
+  if (!finished_in_epoch) return fmt::format("{} {} leaving", departure_tag, proof);
+  return fmt::format("{} {} finished {}", departure_tag, proof, *finished_in_epoch);
+}
+
+std::optional<DepartureMessage> DepartureMessage::decode(std::string_view text) {
+  if (next_word(text) != departure_tag) return {};
+  const std::string_view proof = next_word(text);
+  if (proof.size() != secret_size) return {};
+  if (text == "leaving") return DepartureMessage{std::string(proof), std::nullopt};
+  if (next_word(text) != "finished") return {};
+  const auto epoch = next_number(text);
+  if (!epoch || !text.empty()) return {};
+  return DepartureMessage{std::string(proof), epoch};
 }
 
 }  // namespace memcachedlock::detail
