@@ -84,7 +84,7 @@ struct LockStatus {
   /// The number of releases since the lock was last free and had no waiters.
   std::uint64_t releases = 0;
   /// The holder's fencing token, or {0, 0} if unknown. For example, the token of a lock that has
-  /// had waiters is unknown until its first renewal.
+  /// had waiters is unknown until its first or second renewal.
   FencingToken token;
 };
 

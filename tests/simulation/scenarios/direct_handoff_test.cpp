@@ -169,6 +169,21 @@ TEST_F(DirectHandoff, RemovesAPredecessorWhoseReleaseIsLost) {
   EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 
+TEST_F(DirectHandoff, IsNoLossForAPredecessorWhoseReleaseReachesANewRecord) {
+  for (const bool mode : {false, true}) {
+    is_best_effort = mode;
+    const Turn& first = add(zlocked(), 80ms, [this](const Client& /*client*/) {
+      sim::drop_packets(&sim::this_host(), &server.host(), 100ms);
+    });
+    const auto twice = [](const Client& client, const Work& work) {
+      zlocked()(client, work);
+      zlocked()(client, [] { sim::sleep(500ms); });
+    };
+    EXPECT_TRUE(is_direct(first, add(twice, 1ms)));
+    EXPECT_FALSE(first.was_lost);
+  }
+}
+
 TEST_F(DirectHandoff, IsNotOfferedByAWaiterThatGivesUp) {
   const Turn& first = add(zlocked(), 150ms);
   const auto give_up = [](const Client& client, const Work& /*work*/) {

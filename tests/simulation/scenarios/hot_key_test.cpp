@@ -160,8 +160,7 @@ TEST_P(HotKey, PassesBetweenThreadsWithoutARequestUnlessCodeCanSeeTheToken) {
   EXPECT_EQ(count_free_handoffs(locked({})), 0);
 
   options.observer = std::make_shared<Recorder>();
-  EXPECT_EQ(count_free_handoffs(zlocked({})) > 0, options.best_effort);
-  EXPECT_GT(count_free_handoffs(zlocked({.max_pending = 8})), 0);
+  EXPECT_NEAR(count_free_handoffs(zlocked({})), eight_of_nine - 2, 2);
 }
 
 TEST_P(HotKey, ANestedLockExtendsTheLeaseOnlyWithMaxPending) {

@@ -683,7 +683,7 @@ class ReusedEntry : public Calls, public testing::WithParamInterface<int> {
 };
 INSTANTIATE_TEST_SUITE_P(Timeouts, ReusedEntry, testing::Values(30'000, 500));
 
-TEST_P(ReusedEntry, TakesOneRequestForEachGroupButOnlyWithTheOption) {
+TEST_P(ReusedEntry, TakesOneRequestForEachGroup) {
   const auto round_trips = [&] {
     queue(26, [] { sim::sleep(1ms); });
     const int before = recorder->round_trips();
@@ -692,7 +692,7 @@ TEST_P(ReusedEntry, TakesOneRequestForEachGroupButOnlyWithTheOption) {
   };
   EXPECT_LE(round_trips(), 5);
   options.max_pending = 0;
-  EXPECT_GE(round_trips(), 26);
+  EXPECT_LE(round_trips(), 5);
 }
 
 TEST_P(ReusedEntry, GivesWayToAnotherProcess) {

@@ -172,6 +172,8 @@ struct HeldEntry {
  private:
   [[nodiscard]] RemoveBy removal_method(bool is_exposed) MCL_REQUIRES(mutex);
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
+
+  bool has_offered_handoff_ MCL_GUARDED_BY(mutex) = false;
 };
 
 /// Locks the mutexes of several entries for a batched request. All callers pass the entries in key

@@ -25,6 +25,8 @@ enum class RemoveBy {
   /// Appends a removal operation, because the caller's CAS id is probably stale. Assumes that the
   /// entry was not broken or evicted.
   append,
+  /// Like `append`, but our successor may have removed the entry after a direct handoff.
+  append_after_handoff,
   read_and_append  ///< like `append`, but a preceding read checks that the entry is still there
 };
 

@@ -40,7 +40,8 @@ class EntryRemover {
         finished_ids_(finished_ids) {}
 
   Release run(RemoveBy method) {
-    has_entry_lasted_ = method == RemoveBy::append;
+    may_have_removed_entry_ = method == RemoveBy::append_after_handoff;
+    has_entry_lasted_ = method == RemoveBy::append || may_have_removed_entry_;
     for (int tries = 0; tries < max_acquire_or_release_tries;
          ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
@@ -181,7 +182,7 @@ class EntryRemover {
   Cas cas_;
   const CacheGeneration& cache_generation_;
   std::span<const std::string> finished_ids_;
-  // Whether one of our requests had an unknown result, and so may have removed the entry.
+  // Whether our successor, or a request of ours with an unknown result, may have removed the entry.
   bool may_have_removed_entry_ = false;
   // Whether a read has shown, or the caller assumes, that the entry lasted until this removal.
   bool has_entry_lasted_ = false;

@@ -127,7 +127,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   if (!first_request_sent_at_) first_request_sent_at_ = sent_at;
 
   auto record = parse_record(snapshot.lock);
-  // Every write of this renewal removes these entries, but a plain read may still show them.
+  // A renewal removes these entries when it writes, but a plain read may still show them.
   for (const std::string& id : held_entry.finished_ids) {
     if (record) record->remove(id);
   }

@@ -98,8 +98,9 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
 
   /// Tells `predecessor` where to announce its departure. Does not block.
   void introduce(const Entry& waiter, const Entry& predecessor);
-  /// Sends a DepartureMessage to the waiter that has last introduced itself to this holder, if any.
-  void announce_departure(std::string_view holder_id,
+  /// Sends a DepartureMessage to the waiter that has last introduced itself to this holder. Returns
+  /// false if none has.
+  bool announce_departure(std::string_view holder_id,
                           std::optional<std::uint64_t> finished_in_epoch);
   /// Records that a waiter has started ahead of its notification, which is then not late.
   void note_early_start(std::string_view waiter_id) { hinted_waiters_.add(waiter_id); }

@@ -344,7 +344,7 @@ void NotificationSocket::introduce(const Entry& waiter, const Entry& predecessor
        IntroductionMessage{secrets.name, waiter.notify_address}.encode());
 }
 
-void NotificationSocket::announce_departure(std::string_view holder_id,
+bool NotificationSocket::announce_departure(std::string_view holder_id,
                                             std::optional<std::uint64_t> finished_in_epoch) {
   const EntrySecrets secrets(holder_id);
   std::string address;
@@ -356,6 +356,7 @@ void NotificationSocket::announce_departure(std::string_view holder_id,
     });
   }
   if (!address.empty()) send(address, DepartureMessage{secrets.proof, finished_in_epoch}.encode());
+  return !address.empty();
 }
 
 void NotificationSocket::deliver_neighbor_message(std::string_view text) {
