@@ -42,7 +42,9 @@ constexpr auto network_delay = 1ms;
 constexpr auto warm_up_time = 400ms;
 constexpr std::size_t max_hosts = 4;
 constexpr std::size_t max_keys = 100'000;
-constexpr auto majority_lease = 2s;  // The benchmark waits this long for its new servers.
+
+/// The benchmark waits this long for its new servers, so a brief run shortens the default lease.
+std::chrono::milliseconds majority_lease() { return brief ? 2s : mcl::LockOptions().timeout; }
 
 enum class Method { peer, guard, with_zlock };
 
@@ -171,7 +173,7 @@ class Caller {
 
   void work_with_guard() {
     mcl::LockOptions options{.slots = workload_.slots, .majority = workload_.majority};
-    if (workload_.majority) options.timeout = majority_lease;
+    if (workload_.majority) options.timeout = majority_lease();
     if (ids_.size() == 1) {
       work_holding(mcl::Lock(client_, keys().front(), options));
     } else {
@@ -261,7 +263,7 @@ double measure(Cluster& cluster, const LockServers& lock_servers, const Workload
   Load::Options options{name, limited(workload.hosts), limited(workload.threads)};
   if (workload.majority) {
     options.servers = lock_servers.list();
-    options.client.restart_window = majority_lease;
+    options.client.restart_window = majority_lease();
   }
   Load load(cluster, options, [&](const mcl::MemcachedClient& client) {
     const auto caller = std::make_shared<Caller>(workload, method, client, prefix, *totals);
@@ -301,7 +303,7 @@ void run_benchmark(int rounds, std::chrono::milliseconds time) {
   for (const Workload& workload : workloads()) rows.push_back({workload});
   Cluster cluster(max_hosts + LockServers::count);
   const LockServers lock_servers(cluster.network(), max_hosts + 1,
-                                 {.restart_window = majority_lease});
+                                 {.restart_window = majority_lease()});
   cluster.network().set_delay(network_delay);
   std::vector<double> round_trips_ms;
   for (int round = 0; round < rounds; ++round) {

@@ -1,6 +1,6 @@
-// calls with_lock|with_zlock|soft|set|log COUNT: makes so many calls for run.sh to measure, and
-// prints how many packets they have sent. `calls first` prints a line while it holds its first
-// lock. MEMCACHEDLOCK_BEST_EFFORT selects the mode.
+// calls with_lock|with_zlock|soft|set|log|KEYS COUNT: makes so many calls for run.sh to measure,
+// and prints how many packets they have sent. A number selects a new set of that many keys. `calls
+// first` prints a line while it holds its first lock. MEMCACHEDLOCK_BEST_EFFORT selects the mode.
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
@@ -12,6 +12,8 @@
 #include <memcachedlock/with_lock.hpp>
 #include <mutex>
 #include <string>
+#include <utility>
+#include <vector>
 
 #include "support/local_server.hpp"
 #include "wire/record.hpp"
@@ -71,7 +73,18 @@ int main(int argc, char** argv) {
   const auto key = [] { return "pages/42"; };
   const std::string log = log_of_sixteen();
   mcl::LockSet set(client, {"a", "b", "c", "d", "e", "f", "g", "h"});
+  const auto new_set = [&](int size) {
+    return [&client, size] {
+      std::vector<std::string> keys;
+      keys.reserve(static_cast<std::size_t>(size));
+      for (int row = 0; row < size; ++row) keys.push_back("row/" + std::to_string(1'000'000 + row));
+      mcl::LockSet rows(client, std::move(keys));
+      const std::lock_guard guard(rows);
+    };
+  };
   const std::map<std::string, std::function<void()>> calls{
+      {"100", new_set(100)},
+      {"1000", new_set(1'000)},
       {"with_lock", mcl::with_lock(client, key, [] {})},
       {"fixed", mcl::with_lock(client, key, [] {}, {.renew = false})},
       {"with_zlock",

@@ -44,6 +44,13 @@ check "instructions of with_zlock" "$(instructions with_zlock)" 50000
 check "instructions of with_zlock at its defaults" "$(instructions soft)" 52000
 check "instructions for the log of 16 writers" "$(instructions log)" 50000
 
+# The cost of a key must not grow with the size of its set.
+for keys in 100 1000; do
+  sets=$((count / keys))
+  check "system calls per key of a set of $keys" "$(count=$sets system_calls $keys)" 3.2
+  check "instructions per key of a set of $keys" "$(count=$sets instructions $keys)" 43000
+done
+
 # Best-effort mode may cost no more than the default mode. Packets depend on the load, so they have the same limits.
 best_effort() { MEMCACHEDLOCK_BEST_EFFORT=on "$@"; }
 check "packets of with_lock in best-effort mode" "$(best_effort packets with_lock)" 2.2

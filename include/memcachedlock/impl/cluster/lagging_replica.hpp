@@ -6,7 +6,7 @@
 #include <array>
 #include <optional>
 
-#include "cluster.hpp"
+#include "routing.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,11 +42,10 @@ struct ServerLag {
 }
 
 /// Applies choose_lagging_rank() to the servers of a majority lock, without sending a request.
-[[nodiscard]] inline std::optional<std::size_t> lagging_rank(Cluster& cluster, const Key& key) {
+[[nodiscard]] inline std::optional<std::size_t> lagging_rank(const ReplicaServers& servers) {
   std::array<ServerLag, max_replicas> lags;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    Server& server = cluster.membership().list->server_of(key, rank);
-    const RoundTripTimes& times = server.round_trips();
+    const RoundTripTimes& times = servers[rank]->round_trips();
     lags[rank] = {std::max(times.typical(), times.unresponsive_for()), times.has_stalled_recently(),
                   times.is_measured()};
   }

@@ -1,6 +1,7 @@
 // Maps each key to the server that stores it, and caches the server lists that a client has seen.
 #pragma once
 
+#include <array>
 #include <string>
 #include <vector>
 
@@ -18,6 +19,7 @@ namespace memcachedlock::detail {
 
 /// The number of servers that store a majority lock (LockOptions::majority).
 constexpr std::size_t max_replicas = 3;
+using ReplicaServers = std::array<Server*, max_replicas>;
 
 /// A server list with its consistent hash ring. Immutable and thread safe. `servers` must be in the
 /// same order as `addresses`, and must outlive this object.
@@ -31,10 +33,13 @@ class Routing {
   [[nodiscard]] const std::string& text() const noexcept { return text_; }
   [[nodiscard]] const std::vector<ServerAddress>& addresses() const noexcept { return addresses_; }
   [[nodiscard]] const std::vector<Server*>& servers() const noexcept { return servers_; }
-  /// Returns the key's home server, or the server that follows it at `offset` in the list.
-  [[nodiscard]] Server& server_of(const Key& key, std::size_t offset = 0) const;
+  [[nodiscard]] Server& server_of(const Key& key) const;
+  /// Returns the servers of a majority lock, by rank.
+  [[nodiscard]] ReplicaServers replica_servers(const Key& key) const;
 
  private:
+  [[nodiscard]] std::size_t hash_of(const Key& key) const;
+
   const std::vector<ServerAddress> addresses_;
   const std::string text_;
   const std::vector<Server*> servers_;

@@ -30,12 +30,21 @@ Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> serv
 
 Routing::~Routing() { memcached_free(hash_ring_); }
 
-Server& Routing::server_of(const Key& key, std::size_t offset) const {
-  if (servers_.size() == 1) return *servers_.front();
+std::size_t Routing::hash_of(const Key& key) const {
   const std::string& item = placement_item(key);
-  const std::size_t hashed_index =
-      memcached_generate_hash(hash_ring_, item.data(), item.size()) + offset;
-  return *servers_[(hashed_index + static_cast<std::size_t>(replica_rank(key))) % servers_.size()];
+  return memcached_generate_hash(hash_ring_, item.data(), item.size());
+}
+
+Server& Routing::server_of(const Key& key) const {
+  if (servers_.size() == 1) return *servers_.front();
+  return *servers_[(hash_of(key) + static_cast<std::size_t>(replica_rank(key))) % servers_.size()];
+}
+
+ReplicaServers Routing::replica_servers(const Key& key) const {
+  ReplicaServers servers{};
+  std::size_t index = hash_of(key);
+  for (Server*& server : servers) server = servers_[index++ % servers_.size()];
+  return servers;
 }
 
 namespace {

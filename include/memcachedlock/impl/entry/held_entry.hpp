@@ -92,7 +92,8 @@ struct HeldEntry {
   }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_only_entry() const MCL_REQUIRES(mutex);
-  /// Whether another client has sent us a datagram to say that it is waiting for the lock.
+  /// Whether another client has sent us a datagram to say that it is waiting for the lock. The
+  /// caller reads the socket first, once for all entries of a request.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Whether a release must read the record before it appends its removal, if the lease is
   /// exposed. Afterward, a missing record does not show whether the lock had been broken or

@@ -193,7 +193,9 @@ class EntryRemover {
 std::string release_log_ops(const Key& key, const Record& record,
                             const std::string& acquisition_id) {
   const HoldStatistics hold = KeyStats::of(key).hold_stats_after_release(record.hold);
+  constexpr std::size_t typical_size = 72;
   std::string log_ops;
+  log_ops.reserve(typical_size);
   append_leave_op(log_ops, acquisition_id);
   if (record.holds(acquisition_id) && hold.typical.count() != 0)
     append_hold_stats_op(log_ops, hold);

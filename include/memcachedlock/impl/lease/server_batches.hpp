@@ -104,8 +104,11 @@ class ServerBatches {
     }
     calls_ = unsent_calls_ = std::span(call_storage_).first(call_count);
     std::ranges::sort(calls_, [](const Call& left, const Call& right) {
-      return std::tie(left.role, right.rank, server_of(left).name(), left.key_index) <
-             std::tie(right.role, left.rank, server_of(right).name(), right.key_index);
+      if (stage_of(left) != stage_of(right))
+        return std::tie(left.role, right.rank) < std::tie(right.role, left.rank);
+      return &server_of(left) == &server_of(right)
+                 ? left.key_index < right.key_index
+                 : server_of(left).name() < server_of(right).name();
     });
   }
 
@@ -149,7 +152,7 @@ class ServerBatches {
                                                         const Replicas& replicas) {
     std::array<ReplicaRole, max_replicas> roles{};
     if (const auto rank =
-            spec.is_majority() ? lagging_rank(*spec.cluster, spec.key) : std::nullopt) {
+            spec.is_majority() ? lagging_rank(spec.replica_servers()) : std::nullopt) {
       const bool has_all = std::ranges::all_of(replicas, is_replica_held);
       roles[*rank] = has_all ? ReplicaRole::spare : ReplicaRole::lagging;
     }

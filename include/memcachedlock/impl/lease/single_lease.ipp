@@ -41,7 +41,8 @@ void SingleLease::watch_for_restarts() noexcept {
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.start(); });
-  if (renewal_policy().has_auto_renewal()) start_watchdog();
+  // The watchdog of a majority lock checks its replicas.
+  if (renewal_policy().has_auto_renewal() && !spec().is_replica) start_watchdog();
 }
 
 void SingleLease::stop_background_work() noexcept {
@@ -86,6 +87,7 @@ void SingleLease::remove_or_hand_off(ReleaseCall& call, Await await) noexcept tr
     HeldEntry& held_entry = first_entry();
     const MutexLock entry_lock(held_entry.mutex);
     call.is_handed_off = hand_off(held_entry, renewal_policy(), cohort_);
+    if (!call.is_handed_off) routed_lock().server().notifier().socket().receive_now();
     const bool may_release_without_waiting = !call.is_handed_off && await == Await::if_contended;
     const bool was_release_sent =
         may_release_without_waiting && held_entry.try_release_without_waiting();

@@ -54,12 +54,13 @@ class BatchedAcquires {
   Server* release_prefetched(std::size_t index, Server& target_server) noexcept;
 
  private:
-  /// The empty state of KeyState::storage. With std::monostate instead, g++ would zero-fill the
-  /// 2 KB variant for every key.
+  /// The empty state of KeyState::storage. With std::monostate or a defaulted constructor, g++
+  /// would zero-fill the 2 KB variant for every key.
   struct NoAcquire {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
   struct KeyState {
+    KeyState() noexcept {}  // NOLINT(*-use-equals-default): see NoAcquire
     std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
     KeyAcquire* acquire = nullptr;  ///< points into `storage`; null unless in progress
     bool is_skipped = false;
@@ -79,6 +80,7 @@ class BatchedAcquires {
   // The maximum number of keys whose acquires begin together.
   std::size_t window_size_ = states_.size();
   bool has_waited_ = false;
+  bool has_scheduled_polls_ = false;
   bool starts_new_series_ = true;
   Clock::time_point started_at_{};
   // The time that the caller was willing to wait at first. Unset for a single key or no limit.

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "../base/event_buffer.hpp"
+#include "../cluster/server_poller.hpp"
 #include "../entry/prefetch.hpp"
 #include "../platform/thread_guards.hpp"
 
@@ -90,6 +91,7 @@ Server* BatchedAcquires::prefetch(std::size_t index, const Server& current_serve
 std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
   using enum PrefetchState::Kind;
   std::vector<UnsentRequest> requests;
+  requests.reserve(states_.size() - index);
   for (; index < states_.size(); ++index) {
     if (is_skipped(index)) continue;
     if (states_[index].acquire == nullptr) break;
@@ -112,6 +114,7 @@ std::vector<UnsentRequest> BatchedAcquires::unsent_requests(std::size_t index) {
 /// The later keys must not overtake those requests, which decide among callers that cannot wait.
 bool BatchedAcquires::send(const std::vector<UnsentRequest>& batch) {
   std::vector<Contender*> contenders;
+  contenders.reserve(batch.size());
   for (const UnsentRequest& request : batch) {
     if (Contender* const contender = request.acquire->contender_to_prefetch(batch.size()))
       contenders.push_back(contender);
@@ -145,8 +148,13 @@ void BatchedAcquires::end(std::size_t index) noexcept {
   KeyState& state = states_[index];
   if (state.acquire == nullptr) return;
   if (wait_.mode == WaitMode::event_loop) state.acquire->abandon();
+  const bool was_reentered = state.acquire->result().kind == KeyHold::Kind::reentered;
   state.acquire = nullptr;
   state.storage.emplace<NoAcquire>();
+
+  const LockSpec& spec = keys_.first();
+  if (spec.is_majority() && !was_reentered && !std::exchange(has_scheduled_polls_, true))
+    poll_servers(spec.cluster, spec.options.timeout);
 }
 
 /// Ends the acquires of the keys from `index` on, and releases any of these keys that a batch has

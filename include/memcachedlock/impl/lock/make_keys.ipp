@@ -3,7 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <map>
+#include <numeric>
 #include <utility>
 
 #include "check_options.hpp"
@@ -51,11 +51,19 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
 
   // Sort the keys by memcached item name and drop duplicates. All clients then lock keys in the
   // same order, so sets cannot deadlock.
-  std::map<std::string, Key> keys_by_item_name;
-  std::erase_if(keys, [&](const std::string& key) {
-    const Key name(cluster->options().prefix, options.scope, key);
-    return !keys_by_item_name.try_emplace(name.item(), name).second;
-  });
+  std::vector<Key> names;
+  names.reserve(keys.size());
+  for (const std::string& key : keys)
+    names.emplace_back(cluster->options().prefix, options.scope, key);
+  std::vector<std::size_t> order(keys.size());
+  std::iota(order.begin(), order.end(), 0);
+  const auto item_of = [&](std::size_t index) -> std::string_view { return names[index].item(); };
+  std::ranges::stable_sort(order, {}, item_of);
+  for (std::size_t position = 1; position < order.size(); ++position) {
+    if (item_of(order[position]) == item_of(order[position - 1])) keys[order[position]].clear();
+  }
+  std::erase_if(order, [&](std::size_t index) { return keys[index].empty(); });
+  std::erase(keys, std::string_view());
   if (keys.size() > LockSet::max_keys) {
     throw InvalidKey(fmt::format("too many keys for a multi-key lock: {}, but the limit is {}",
                                  keys.size(), LockSet::max_keys));
@@ -69,9 +77,9 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   if (first_lease.is_unexposed) first_lease.length *= acquire_request_count;
 
   auto set = std::make_shared<LockKeys>();
-  *set = {SmallArray<SharedSpec>(keys_by_item_name.size()), true, std::move(keys)};
-  std::ranges::transform(keys_by_item_name, set->specs.begin(), [&](auto& one) {
-    return std::make_shared<const LockSpec>(cluster, std::move(one.second), options, type,
+  *set = {SmallArray<SharedSpec>(order.size()), true, std::move(keys)};
+  std::ranges::transform(order, set->specs.begin(), [&](std::size_t index) {
+    return std::make_shared<const LockSpec>(cluster, std::move(names[index]), options, type,
                                             first_lease);
   });
   warn_if_max_hold_ignored(options.max_hold, set->specs[0]);

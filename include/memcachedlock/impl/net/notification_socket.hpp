@@ -93,8 +93,10 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// releases the lock. Does not block.
   void notify_holder_of_waiter(const Entry& holder);
   /// Returns whether the holder with this acquisition id was told since the last call that a waiter
-  /// is queued behind it.
-  [[nodiscard]] bool take_waiter_notice(const std::string& holder_id);
+  /// is queued behind it. Does not read the socket (see receive_now()).
+  [[nodiscard]] bool take_waiter_notice(std::string_view holder_id) {
+    return holders_with_waiters_.take(holder_id);
+  }
 
   /// Tells `predecessor` where to announce its departure. Does not block.
   void introduce(const Entry& waiter, const Entry& predecessor);

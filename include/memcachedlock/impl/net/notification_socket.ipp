@@ -277,9 +277,8 @@ std::string NotificationSocket::address(const std::string& peer) {
 }
 
 std::string NotificationSocket::address_if_open() const {
-  if (!is_open()) return "-";
-  const auto current_channel = channel();
-  return current_channel ? current_channel->address : "-";
+  const MutexLock lock(channel_mutex_);
+  return channel_ ? channel_->address : "-";
 }
 
 /// Opens the receiving socket, or replaces it if this host's address has changed.
@@ -381,13 +380,6 @@ void NotificationSocket::RecentIds::add(std::string_view id) {
 bool NotificationSocket::RecentIds::take(std::string_view id) {
   const MutexLock lock(mutex_);
   return std::erase(ids_, id) != 0;
-}
-
-bool NotificationSocket::take_waiter_notice(const std::string& holder_id) {
-  // Without a socket, this process has no waiters and cannot receive notices from other processes.
-  if (!is_open()) return false;
-  receive_now();
-  return holders_with_waiters_.take(holder_id);
 }
 
 void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {

@@ -88,6 +88,10 @@ struct LockSpec {
         replica_options, LockType::lock, FirstLease{}, Role::replica);
   }
 
+  [[nodiscard]] ReplicaServers replica_servers() const {
+    return cluster->membership().list->replica_servers(key);
+  }
+
   /// Returns whether both specs have the same memcached key and server list, so that this process
   /// treats them as the same lock.
   [[nodiscard]] bool is_same_lock(const LockSpec& other) const {
