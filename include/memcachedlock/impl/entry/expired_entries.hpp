@@ -30,8 +30,8 @@ class ExpiredEntries {
   /// Returns the record without the expired entries if the caller should rewrite it with a `cas`.
   /// Returns nothing if the caller should append removal_log_ops() instead. A rewrite is better
   /// when there is much to remove or the item is full. But unlike an append, a rewrite fails if
-  /// another client writes first, so it is never chosen twice in a row. `cas_id` is the CAS id of
-  /// `record`.
+  /// another client writes first, so it is chosen at most twice in a row. The second attempt helps
+  /// because the live waiters all write at about this time. `cas_id` is the CAS id of `record`.
   [[nodiscard]] std::optional<Record> pruned_record_if_rewriting(const Record& record,
                                                                  std::uint64_t cas_id);
   [[nodiscard]] std::string removal_log_ops(const Record& record) const;
@@ -43,7 +43,7 @@ class ExpiredEntries {
   ExpiryDecision decision_;
   // For each entry of the record, when this process first saw it in its current state.
   std::vector<Clock::time_point> unchanged_since_;
-  bool was_last_removal_rewrite_ = false;
+  int consecutive_rewrites_ = 0;
   // The record's CAS id just before we last appended removals. If it is unchanged afterward, the
   // append failed because the item is full.
   std::uint64_t cas_id_before_last_removal_ = 0;

@@ -37,7 +37,7 @@ void ExpiredEntries::find(const Record& record, const std::string& acquisition_i
   }
 
   decision_ = std::move(decision);
-  if (decision_.removals.empty()) was_last_removal_rewrite_ = false;
+  if (decision_.removals.empty()) consecutive_rewrites_ = 0;
 }
 
 void ExpiredEntries::warn_if_holder_expired(const Record& record) const noexcept {
@@ -58,8 +58,8 @@ std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& r
                                      !decision_.inactive_waiters.empty() ||
                                      record.needs_compaction();
   const bool should_rewrite = (is_rewrite_preferable || cas_id_before_last_removal_ == cas_id) &&
-                              !was_last_removal_rewrite_;
-  was_last_removal_rewrite_ = should_rewrite;
+                              consecutive_rewrites_ < 2;
+  consecutive_rewrites_ = should_rewrite ? consecutive_rewrites_ + 1 : 0;
   if (!should_rewrite) {
     cas_id_before_last_removal_ = cas_id;
     return std::nullopt;
