@@ -36,7 +36,7 @@ are_servers_ready() { check_servers "$@" || { say "repeating the check" && check
 check_servers() {
   min_uptime=$1
   shift
-  # `doctor` can exit with status 0 during a restart guard, so its JSON decides.
+  # `doctor` can exit with status 0 during the restart guard of majority locks, so its JSON decides.
   report=$(memcachedlock "$@" doctor --json) || true
   errors='.findings[] | select(.severity == "error").text'
   fatal=$(printf %s "$report" |

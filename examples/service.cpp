@@ -29,7 +29,7 @@ using Path = std::filesystem::path;
 
 const memcachedlock::LockOptions lock_options{
     .max_wait = 200ms,  // longer waits throw TimedOut
-    .max_hold = 60s,    // stop renewing if the holder hangs
+    .max_hold = 60s,    // stop renewing if the holder hangs; check the lease before writing
     .max_pending = 8};  // further calls for the key throw Overloaded
 
 std::string read_file(const Path& path) {

@@ -43,8 +43,8 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   ///
   /// Create one client and copy it, instead of creating one per application request. Each new
   /// client costs six round trips. It also knows nothing about the server's history, so it waits
-  /// for every network timeout during an outage, and by default it does not wait for the restart
-  /// guard.
+  /// for every network timeout during an outage. By default, its restart guard does not cover a
+  /// lease that is longer than ClientOptions::restart_window.
   /// @throws InvalidServers if the list is malformed, or exceeds 100 servers or 8,000 bytes.
   /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] explicit MemcachedClient(std::string_view servers, ClientOptions options = {});

@@ -13,10 +13,6 @@
 
 namespace memcachedlock {
 
-namespace detail {
-struct DiagnosisWriter;
-}  // namespace detail
-
 /// The result of diagnose() for one server.
 struct Diagnosis {
   std::string version;  ///< The memcached version.
@@ -88,7 +84,8 @@ struct Diagnosis {
   [[nodiscard]] bool needs_login() const noexcept { return needs_login_; }
 
  private:
-  friend struct detail::DiagnosisWriter;
+  friend MEMCACHEDLOCK_EXPORT Diagnosis diagnose(const MemcachedClient& client,
+                                                 const ServerAddress& server, int rounds);
 
   std::string problem_;
   bool has_served_locks_ = false;

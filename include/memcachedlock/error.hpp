@@ -209,7 +209,7 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
 /// expired (see RestartGuard). A service should report this as an outage rather than as contention.
 ///
 /// Two kinds of wait throw a plain TimedOut although a restart is the cause:
-/// - A deadline passes during the restart pause.
+/// - A deadline passes during a restart pause that no guard follows, as with RestartGuard::pause.
 /// - A majority lock times out while one server is in the restart guard and another refuses
 ///   connections, and the call uses a deadline, with_lockable() or a deferred wait.
 class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {

@@ -238,9 +238,8 @@ class MEMCACHEDLOCK_EXPORT LockBase {
 
   /// Has the size and alignment of a LockCore, which the public headers do not define.
   struct Layout {
-    std::array<void*, 10> pointers;
+    std::array<void*, 14> pointers;
     std::array<unsigned, 3> numbers;
-    OwnerId owner;
   };
   /// Stores the LockCore inline, so that a move does not allocate.
   alignas(Layout) mutable std::array<std::byte, sizeof(Layout)> storage_;

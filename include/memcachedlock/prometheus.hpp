@@ -77,7 +77,7 @@ namespace memcachedlock {
 /// `outcome` is `acquired`, `unlocked` (the call continued without the lock), or a GiveUp value.
 /// The two `since` metrics are Unix timestamps, so the age of the oldest wait is
 /// `time() - (memcachedlock_waiting_since_seconds > 0)`, which grows while a holder hangs. The
-/// three wait metrics omit a LockedWorker on standby.
+/// three wait metrics omit a LockedWorker on standby, and `held_since_seconds` omits its leader.
 ///
 /// Because `increase()` misses the event that creates a series, all of a server's series are
 /// initialized to 0 on its first command, and all of a lock's series on its first event.
@@ -147,11 +147,11 @@ class PrometheusObserver : public Observer {
       case EventKind::acquired:
         acquisitions(series.labels, "acquired").Increment();
         if (!event.is_standby()) series.wait.Observe(seconds(event));
-        series.held.begin(event.token);
+        series.held.begin(event.token, /*is_timed=*/!event.is_standby());
         break;
       case EventKind::contended:
         series.contended.Increment();
-        if (!event.is_standby()) series.waiting.begin(event.wait);
+        if (!event.is_standby()) series.waiting.begin(event.wait, /*is_timed=*/true);
         break;
       case EventKind::given_up:
         acquisitions(series.labels, to_string(event.give_up)).Increment();
@@ -220,38 +220,49 @@ class PrometheusObserver : public Observer {
   using Histograms = prometheus::Family<prometheus::Histogram>;
   using Buckets = prometheus::Histogram::BucketBoundaries;
 
-  /// Tracks the number of holds or waits in progress, and the start time of the oldest.
+  /// Tracks the number of holds or waits in progress, and the start time of the oldest one that
+  /// is timed.
   template <class Id>
   class Lasting {
    public:
     Lasting(prometheus::Gauge& count, prometheus::Gauge& oldest) : count_(count), oldest_(oldest) {}
-    void begin(const Id& id) {
+    void begin(const Id& id, bool is_timed) {
       count_.Increment();
       const std::lock_guard lock(mutex_);
-      all_.emplace_back(id, unix_time());
-      oldest_.Set(all_.front().second);
+      all_.push_back({id, unix_time(), is_timed});
+      publish_oldest();
     }
     /// Holds without a fencing token all have the same id, so `duration` tells them apart. Ignores
     /// an id that never began.
     void end(const Id& id, double duration) {
       const double began = unix_time() - duration;
       const auto mismatch = [&](const auto& one) {
-        return std::pair(one.first != id, std::abs(one.second - began));
+        return std::pair(one.id != id, std::abs(one.began - began));
       };
       const std::lock_guard lock(mutex_);
       const auto it = std::ranges::min_element(all_, {}, mismatch);
-      if (it == all_.end() || it->first != id) return;
+      if (it == all_.end() || it->id != id) return;
 
       count_.Decrement();
       all_.erase(it);
-      oldest_.Set(all_.empty() ? 0 : all_.front().second);
+      publish_oldest();
     }
 
    private:
+    struct Period {
+      Id id;
+      double began;
+      bool is_timed;
+    };
+    void publish_oldest() {
+      const auto oldest = std::ranges::find(all_, true, &Period::is_timed);
+      oldest_.Set(oldest == all_.end() ? 0 : oldest->began);
+    }
+
     prometheus::Gauge& count_;
     prometheus::Gauge& oldest_;
     std::mutex mutex_;
-    std::list<std::pair<Id, double>> all_;  // oldest first
+    std::list<Period> all_;  // oldest first
   };
 
   /// The metrics for one combination of scope, lock type and mode.

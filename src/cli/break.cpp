@@ -153,9 +153,11 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
   const std::vector<LockStatus>& locks = listing.locks;
   if (locks.empty()) warn_of_no_locks(holder, common.scope, listing);
 
-  const std::string table = format_lock_table(locks, client.servers().size() > 1, common.color);
-  const bool is_confirmed = is_one_process(holder, locks) &&
-                            (skips_confirmation || confirm_break_of(holder, locks, table));
+  const bool is_confirmed =
+      is_one_process(holder, locks) &&
+      (skips_confirmation ||
+       confirm_break_of(holder, locks,
+                        format_lock_table(locks, client.servers().size() > 1, common.color)));
 
   std::vector outcomes(locks.size(), is_confirmed ? BreakOutcome::failed : BreakOutcome::canceled);
   for_each_lock(listing, [&](std::size_t index) {

@@ -13,6 +13,7 @@
 
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
+#include "memcachedlock/detail/process_id.hpp"
 
 namespace memcachedlock::cli {
 
@@ -99,8 +100,7 @@ LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStat
   for (const LockStatus& lock : locks) {
     std::set<std::string> process_ids;
     for (const Participant& one : lock.holders) {
-      const std::string& id = one.acquisition_id();
-      if (holder.is(one)) process_ids.insert(id.substr(0, id.find('.')));
+      if (holder.is(one)) process_ids.emplace(detail::process_id_of(one.acquisition_id()));
     }
     for (const std::string& process_id : process_ids) groups[process_id].push_back(lock);
   }

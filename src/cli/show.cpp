@@ -245,6 +245,13 @@ std::string format_waiters(const LockStatus& lock) {
   return text.empty() ? std::string(unknown_placeholder) : text;
 }
 
+std::string format_refusal(milliseconds guard_left) {
+  return fmt::format(
+      "the restart guard refuses locks for another {} s, because memcached is new or was restarted "
+      "or flushed",
+      std::chrono::ceil<std::chrono::seconds>(guard_left).count());
+}
+
 std::string format_restart_guard(const Diagnosis& diagnosis) {
   if (!diagnosis.problem().empty()) return {};
   const milliseconds restart_window = ClientOptions().restart_window;

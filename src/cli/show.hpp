@@ -61,6 +61,8 @@ std::string format_waiters(const LockStatus& lock);
 /// wait for earlier leases to expire) may still block. Returns an empty string if it blocks none.
 /// Assumes that clients use the default ClientOptions::restart_window.
 std::string format_restart_guard(const Diagnosis& diagnosis);
+/// Says that the restart guard refuses the locks of new clients.
+std::string format_refusal(milliseconds guard_left);
 
 nlohmann::json to_json(const LockStatus& lock);
 enum class JsonLayout { indented, one_line };

@@ -1,5 +1,6 @@
 // The `top` subcommand, which shows a live view of the locks on all servers.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <poll.h>
 #include <sys/ioctl.h>
 #include <termios.h>
@@ -8,6 +9,7 @@
 #include <algorithm>
 #include <array>
 #include <csignal>
+#include <iterator>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -22,6 +24,8 @@
 #include "cli/show.hpp"
 #include "cli/signals.hpp"
 #include "cli/streams.hpp"
+#include "cli/wait_chains.hpp"
+#include "memcachedlock/detail/restart_guard_left.hpp"
 #include "memcachedlock/diagnosis.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/inspect.hpp"
@@ -126,8 +130,10 @@ constexpr milliseconds listing_timeout{2'000};
 struct ServerSample {
   std::string name;
   std::string error;
-  std::vector<LockStatus> locks;
+  std::vector<LockStatus> locks;  // of all scopes, because a holder can wait for any of them
   std::optional<Traffic> traffic;
+  detail::AwaitedItems awaited_items;
+  detail::RestartGuardLeft guard_left;
   std::map<std::string, double> rates;  // per second; empty until there are two samples
 };
 
@@ -136,11 +142,28 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
   sample.name = server.to_string();
   try {
     sample.locks = list_locks(client, server, listing_timeout);
+    sample.awaited_items = detail::read_awaited_items(client, server, sample.locks);
     sample.traffic = traffic(client, server);
+    sample.guard_left = detail::read_restart_guard_left(client, server);
   } catch (const Error& error) {
     sample.error = error_message(error);
   }
   return sample;
+}
+
+std::vector<std::string> keys_of(const std::vector<const LockStatus*>& locks) {
+  std::vector<std::string> keys;
+  std::ranges::transform(locks, std::back_inserter(keys), &LockStatus::key);
+  return keys;
+}
+
+std::string restart_guard_notice(const detail::RestartGuardLeft& left) {
+  if (left.for_new_clients.count() > 0) return format_refusal(left.for_new_clients);
+  if (left.at_most.count() == 0) return {};
+  return fmt::format(
+      "the restart guard may refuse strict locks, majority locks and the clients from before a "
+      "restart for up to {}",
+      format_duration(left.at_most));
 }
 
 class LockMonitor {
@@ -153,8 +176,6 @@ class LockMonitor {
     const auto query = [&](const ServerAddress& server) { return sample_of(client_, server); };
     for (auto& response : query_each_server(client_, milliseconds::max(), query)) {
       ServerSample new_sample = response.get();
-      std::erase_if(new_sample.locks,
-                    [&](const LockStatus& lock) { return !scope_.contains(lock); });
       ServerSample& sample = samples_[new_sample.name];
       if (sample.traffic && new_sample.traffic &&
           !were_counters_reset(*sample.traffic, *new_sample.traffic)) {
@@ -182,21 +203,32 @@ class LockMonitor {
         result += "  " + colorize(sample.error, Color::red, use_color) + '\n';
         continue;
       }
-      const auto contended_count = std::ranges::count_if(
-          sample.locks, [](const LockStatus& lock) { return !lock.waiters.empty(); });
-      result += fmt::format("  {} lock{}, {} with a queue", sample.locks.size(),
-                            sample.locks.size() == 1 ? "" : "s", contended_count);
+      const auto contended_count = std::ranges::count_if(sample.locks, [&](const LockStatus& lock) {
+        return scope_.contains(lock) && !lock.waiters.empty();
+      });
+      const auto count = lock_count(sample);
+      result += fmt::format("  {} lock{}, {} with a queue", count, count == 1 ? "" : "s",
+                            contended_count);
       for (const auto& [counter_name, rate] : sample.rates) {
         // Display "swaps" as "cas", because readers would think of memory swapping.
         result +=
             fmt::format("  {} {:.0f}/s", counter_name == "swaps" ? "cas" : counter_name, rate);
       }
       result += '\n';
+      if (const std::string notice = restart_guard_notice(sample.guard_left); !notice.empty())
+        result += "  " + colorize(notice, Color::yellow, use_color) + '\n';
     }
+    constexpr std::ptrdiff_t awaited_keys_column = 3;
     std::vector<std::vector<std::string>> rows{lock_table_header()};
+    std::ranges::replace(rows.front(), std::string("WAITERS"), std::string("QUEUED PROCESSES"));
+    rows.front().insert(rows.front().begin() + awaited_keys_column, "WAITS FOR");
     rows.front().insert(rows.front().end(), {"BUSY", "TAKEN", "HAND-OVER", "WHO WAITS"});
-    for (const LockStatus* lock : sorted_by_queue_length()) {
+    for (const ChainedLock& row : visible_locks()) {
+      const LockStatus* const lock = row.lock;
       rows.push_back(lock_table_row(*lock));
+      rows.back().insert(
+          rows.back().begin() + awaited_keys_column,
+          row.waits_for.empty() ? "-" : fmt::format("{}", fmt::join(keys_of(row.waits_for), ", ")));
       rows.back().push_back(fmt::format("{:.0f} %", 100 * utilization(*lock)));
       const auto rate = acquisition_rate(*lock);
       rows.back().push_back(rate ? fmt::format("~{:.1f}/s", *rate) : "-");
@@ -213,13 +245,17 @@ class LockMonitor {
   [[nodiscard]] nlohmann::json json() const {
     nlohmann::json result{{"servers", nlohmann::json::array()}, {"locks", nlohmann::json::array()}};
     for (const auto& [name, sample] : samples_) {
-      nlohmann::json server{{"server", name}, {"locks", sample.locks.size()}};
+      nlohmann::json server{{"server", name}, {"locks", lock_count(sample)}};
+      server["restart_guard_left_ms"] = sample.guard_left.for_new_clients.count();
+      server["restart_guard_max_left_ms"] = sample.guard_left.at_most.count();
       if (!sample.error.empty()) server["trouble"] = sample.error;
       for (const auto& [counter_name, rate] : sample.rates) server[counter_name + "_per_s"] = rate;
       result["servers"].push_back(server);
     }
-    for (const LockStatus* lock : sorted_by_queue_length()) {
+    for (const ChainedLock& row : visible_locks()) {
+      const LockStatus* const lock = row.lock;
       result["locks"].push_back(to_json(*lock));
+      result["locks"].back()["waits_for"] = keys_of(row.waits_for);
       result["locks"].back()["busy"] = utilization(*lock);
       const auto rate = acquisition_rate(*lock);
       result["locks"].back()["taken_per_s"] = rate ? nlohmann::json(*rate) : nullptr;
@@ -269,7 +305,6 @@ class LockMonitor {
       }
       history.last_seen_update_index = update_count_;
       history.has_waiters = !lock.waiters.empty();
-      history.was_contended = history.was_contended || history.has_waiters;
       history.releases = lock.releases;
     }
   }
@@ -282,15 +317,11 @@ class LockMonitor {
            static_cast<double>(update_count_ - history.first_seen_update_index);
   }
 
-  /// Returns the number of acquisitions per second. If no releases have been counted, estimates the
-  /// rate from the typical hold time and the fraction of time that the lock is held.
+  /// Returns the number of acquisitions per second, if any releases have been counted.
   [[nodiscard]] std::optional<double> acquisition_rate(const LockStatus& lock) const {
     const LockHistory& history = histories_.at(lock.item);
-    if (history.measured_release_count() > 0) return 1 / release_interval(history).count();
-    // The estimate below assumes that the lock is in use whenever it appears held. Under
-    // contention, it also appears held for an unknown time while it passes to the next waiter.
-    if (lock.usual_hold.count() == 0 || history.was_contended) return std::nullopt;
-    return utilization(lock) / std::chrono::duration<double>(lock.usual_hold).count();
+    if (history.measured_release_count() == 0) return std::nullopt;
+    return 1 / release_interval(history).count();
   }
 
   /// How long a contended lock stays free between two holders. It is computed as the mean interval
@@ -315,16 +346,21 @@ class LockMonitor {
     return HandoverLatency{.time = time, .is_below_resolution = false};
   }
 
-  /// Returns all locks, those with the longest queue first.
-  [[nodiscard]] std::vector<const LockStatus*> sorted_by_queue_length() const {
-    std::vector<const LockStatus*> result;
-    for (const auto& entry : samples_) {
-      for (const LockStatus& lock : entry.second.locks) result.push_back(&lock);
+  [[nodiscard]] std::ptrdiff_t lock_count(const ServerSample& sample) const {
+    return std::ranges::count_if(sample.locks,
+                                 [&](const LockStatus& lock) { return scope_.contains(lock); });
+  }
+
+  [[nodiscard]] std::vector<ChainedLock> visible_locks() const {
+    std::vector<const LockStatus*> locks;
+    detail::AwaitedItems awaited_items;
+    for (const auto& [name, sample] : samples_) {
+      for (const LockStatus& lock : sample.locks) locks.push_back(&lock);
+      awaited_items.insert(sample.awaited_items.begin(), sample.awaited_items.end());
     }
-    std::stable_sort(result.begin(), result.end(), [](const auto* lhs, const auto* rhs) {
-      return lhs->waiters.size() > rhs->waiters.size();
-    });
-    return result;
+    std::vector<ChainedLock> rows = root_causes_first(locks, awaited_items);
+    std::erase_if(rows, [&](const ChainedLock& row) { return !scope_.contains(*row.lock); });
+    return rows;
   }
 
   /// The history of one lock across updates.
@@ -333,7 +369,6 @@ class LockMonitor {
     int updates_while_held = 0;
     int last_seen_update_index = 0;
     bool has_waiters = false;
-    bool was_contended = false;
     std::uint64_t releases = 0;
     /// The time and the release count at the start of the current measurement. The lock has had
     /// waiters at every update since then.

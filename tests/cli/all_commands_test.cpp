@@ -221,7 +221,7 @@ TEST(CliSasl, LogsIn) {
     EXPECT_EQ(run({"inspect", "job"}, login, on).status, 1);
     const Ended doctor = run({"doctor"}, login, on);
     EXPECT_NE(doctor.output.find("SASL"), std::string::npos) << doctor.output << doctor.errors;
-    EXPECT_EQ(doctor.status, 1);               // it warns of the recent start
+    EXPECT_EQ(doctor.status, 1);               // it warns of eviction
     const Ended list = refused({"list"}, on);  // needs the text protocol
     EXPECT_TRUE(is_one_line(list.output + list.errors)) << list.output << list.errors;
 

@@ -59,6 +59,41 @@ TEST(Doctor, WarnsOfARestartWindowBelowTheDefault) {
   }
 }
 
+TEST(Doctor, FailsExactlyWhileANewClientWouldWait) {
+  for (const bool is_used_during_the_guard : {false, true}) {
+    const LocalServer server({"-M"});
+    const auto run = [&](const Words& words) {
+      return Program(command_line(server.address(), words),
+                     {{"MEMCACHEDLOCK_RESTART_WINDOW", "5s"}})
+          .wait();
+    };
+    const auto is_refusing = [&] {
+      return contains(run({"doctor"}).output, "guard refuses locks");
+    };
+    if (is_used_during_the_guard) (void)run({"run", "job", "--no-wait", "--", "true"});
+    ASSERT_TRUE(eventually([&] { return !is_refusing(); }));
+    EXPECT_GE(server.counted({"uptime"}), 5);
+    EXPECT_EQ(run({"run", "job", "--no-wait", "--", "true"}).status, 0);
+    const Ended after_use = run({"doctor"});
+    EXPECT_TRUE(after_use.status == 0 || contains(after_use.output, "p99")) << after_use.output;
+  }
+}
+
+TEST(Doctor, AndTopReportTheRestartGuardWithoutWriting) {
+  const LocalServer server({"-M"});
+  const auto run = [&](const Words& words) {
+    return Program(command_line(server.address(), words), {{"MEMCACHEDLOCK_RESTART_WINDOW", "1h"}})
+        .wait();
+  };
+  const Ended doctor = run({"doctor"});
+  EXPECT_EQ(doctor.status, 2);
+  EXPECT_TRUE(
+      contains(doctor.output, " is unavailable: the restart guard refuses locks for another 3"));
+  EXPECT_TRUE(contains(run({"top", "-n", "1"}).output, "refuses locks for another 3"));
+  EXPECT_FALSE(contains(run({"--best-effort", "top", "-n", "1"}).output, "restart guard"));
+  EXPECT_EQ(server.get("memcachedlock:^server"), "");
+}
+
 void reject_command(FaultProxy& proxy, const char* command) {
   proxy.follow([command](std::string& request) {
     if (request.starts_with(command)) request = "unknown\r\n";
@@ -143,7 +178,6 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
             std::string::npos)
       << none.output;
   {
-    // The server has only just been started, which is the only warning.
     mcl::Lock first(patient_client(fit.address()), "job");
     EXPECT_FALSE(Json::parse(run_at(fit.address(), {"doctor", "--json"}).output)[0]["used"]);
     first.lock();
@@ -160,7 +194,7 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
     if (text.find("p99 latency is") != 0) findings.push_back(text);  // a slow machine
   }
   ASSERT_EQ(findings.size(), 1U) << json.dump();
-  EXPECT_NE(findings.front().find("was started"), std::string::npos);
+  EXPECT_TRUE(contains(findings.front(), "MEMCACHEDLOCK_RESTART_WINDOW"));
   EXPECT_EQ(json[0]["used"], true);
   mcl::Lock lock(patient_client(fit.address()), "job");
   lock.lock();
@@ -212,7 +246,8 @@ std::string notes_for(const std::string& version, const std::string& setting,
     return ended.status == 0;
   })) << ended.output;
   const Json result = Json::parse(ended.output).at(0);
-  EXPECT_EQ(result.at("findings"), Json::array());
+  EXPECT_EQ(result.at("findings").size(), mode == "--best-effort=off" ? 1U : 0U)
+      << "only the restart window";
   std::string notes;
   for (const Json& note : result.at("notes")) notes += "  note: " + note.get<std::string>() + '\n';
   EXPECT_TRUE(contains(run_at(proxy.address(), {mode, "doctor"}).output, notes));

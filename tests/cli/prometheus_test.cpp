@@ -279,7 +279,10 @@ TEST_F(Metrics, KnowModesAndLeaders) {
     });
     EXPECT_TRUE(eventually([&] { return value("memcachedlock_leading" + labels) == 1; }));
     EXPECT_EQ(value("memcachedlock_terms_total" + labels), 0);
+    EXPECT_EQ(value("memcachedlock_held" + labels), 1);
+    EXPECT_EQ(value("memcachedlock_held_since_seconds" + labels), 0);
   }
+  EXPECT_EQ(value("memcachedlock_held" + labels), 0);
   EXPECT_EQ(value("memcachedlock_leading" + labels), 0);
   EXPECT_EQ(value("memcachedlock_terms_total" + labels), 1);
 }

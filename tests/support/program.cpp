@@ -66,10 +66,8 @@ Program::Program(std::vector<std::string> command,
   if (pid_ < 0) throw std::runtime_error("no process");
   if (pid_ == 0) {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    // A test's servers are new, so the default window would delay the first lock by 30 s. `doctor`
-    // takes no lock, and would warn of the setting.
-    if (std::ranges::count(command, "doctor") == 0)
-      setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
+    // A test's servers are new, so the default window would delay the first lock by 30 s.
+    setenv("MEMCACHEDLOCK_RESTART_WINDOW", "1500ms", 1);
     for (const auto& [name, value] : variables) setenv(name.c_str(), value.c_str(), 1);
     if (on == On::pipes) {
       leave_terminal();

@@ -39,12 +39,14 @@ mcl::FencingToken inner_token(const Client& client) {
 struct Turn final : mcl::Observer {
   void on_event(const mcl::Event& event) override {
     if (event.kind == mcl::EventKind::acquired && !token) token = event.token;
+    if (event.kind == mcl::EventKind::released) token_at_release = event.token;
     was_lost = was_lost || event.kind == mcl::EventKind::lost;
   }
 
   sim::Time start = sim::never;
   sim::Time end = sim::never;
   std::optional<mcl::FencingToken> token;
+  mcl::FencingToken token_at_release;
   bool was_lost = false;
 };
 
@@ -157,6 +159,7 @@ TEST_F(DirectHandoff, SurvivesALostReleaseAndYieldsAHigherToken) {
     EXPECT_TRUE(is_direct(first, second));
     EXPECT_FALSE(second.was_lost);
     EXPECT_GT(token, first.token);
+    EXPECT_EQ(second.token_at_release, second.token);
     sim::sleep(10s);
   }
 }

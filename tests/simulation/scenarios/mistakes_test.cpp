@@ -56,6 +56,33 @@ TEST_F(Mistakes, ACheckOfLostKeepsTheWarningAtUnlock) {
   }
 }
 
+TEST_F(Mistakes, ALossThroughFailedRenewalsNamesTheLastError) {
+  for (const bool majority : {false, true}) {
+    const auto outage = [&](sim::Time length) {
+      for (sim::Server& server : servers) server.pause();
+      sim::sleep(length);
+      for (sim::Server& server : servers) server.resume();
+      sim::sleep(15s);
+    };
+    const std::string key = majority ? "replicated" : "plain";
+    const auto call = mcl::with_lock(plain, key, [&] { outage(1min); }, {.majority = majority});
+    const std::string message = message_of<mcl::LeaseLost>(call);
+    EXPECT_TRUE(contains(message, "the last renewal failed: "));
+    EXPECT_TRUE(contains(message, "no response"));
+    EXPECT_TRUE(contains(take_log(), "the last renewal failed: "));
+
+    sim::sleep(1min);
+    mcl::Lock lock(plain, key, {.majority = majority});
+    lock.lock();
+    outage(13s);
+    EXPECT_EQ(mcl::break_lock(plain, mcl::inspect(plain, key).value()), mcl::Broken::freed);
+    sim::sleep(1min);
+    const std::string log = take_log();
+    EXPECT_TRUE(contains(log, "was lost"));
+    EXPECT_FALSE(contains(log, "the last renewal failed")) << log;
+  }
+}
+
 TEST_F(Mistakes, AWorkerReportsALossOnce) {
   for (const bool notices_loss : {true, false}) {
     {

@@ -18,30 +18,32 @@ class LockRef {
   // NOLINTBEGIN(*-forwarding-reference-overload)
   template <class AnyLock>
   requires std::convertible_to<AnyLock, BasicLock&>
-  explicit(false) LockRef(AnyLock&& lock) noexcept : one_(&static_cast<BasicLock&>(lock)) {}
+  explicit(false) LockRef(AnyLock&& lock) noexcept : lock_(&static_cast<BasicLock&>(lock)) {}
   template <class AnyLock>
   requires std::convertible_to<AnyLock, LockSet&>
-  explicit(false) LockRef(AnyLock&& set) noexcept : set_(&static_cast<LockSet&>(set)) {}
+  explicit(false) LockRef(AnyLock&& set) noexcept
+      : lock_(&static_cast<LockSet&>(set)), is_set_(true) {}
   // NOLINTEND(*-forwarding-reference-overload)
 
   /// Calls `f` with the BasicLock or the LockSet.
   template <class F>
   decltype(auto) visit(const F& f) const {
-    return one_ != nullptr ? f(*one_) : f(*set_);
+    return is_set_ ? f(set()) : f(single());
   }
   /// Returns the key, or the first key of a set, for error messages.
   [[nodiscard]] const std::string& key() const {
-    return one_ != nullptr ? one_->key() : set_->keys().front();
+    return is_set_ ? set().keys().front() : single().key();
   }
   /// Returns the name of the key's server, or an empty string for a set.
-  [[nodiscard]] std::string server() const {
-    return one_ != nullptr ? one_->server() : std::string();
-  }
+  [[nodiscard]] std::string server() const { return is_set_ ? std::string() : single().server(); }
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN LockCore& core() const noexcept;
 
  private:
-  BasicLock* one_ = nullptr;
-  LockSet* set_ = nullptr;
+  [[nodiscard]] BasicLock& single() const { return static_cast<BasicLock&>(*lock_); }
+  [[nodiscard]] LockSet& set() const { return static_cast<LockSet&>(*lock_); }
+
+  LockBase* lock_;
+  bool is_set_ = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -8,6 +8,7 @@
 
 #include "../base/text.hpp"
 #include "limits.hpp"
+#include "memcachedlock/detail/messages/evictions.hpp"
 #include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 #include "self_wait.hpp"
@@ -88,9 +89,9 @@ void throw_if_server_evicts(const LockSpec& spec, Server& server) {
   if (spec.accepts_evictions() || !server.clock_reader().has_evicted()) return;
   throw ServerError(
       fmt::format("{} has evicted items, so it could evict the lock \"{}\" and admit a second "
-                  "holder; restart it with -M and dedicate it to locks, or accept that risk with "
+                  "holder; {}, or accept that risk with "
                   "ClientOptions::best_effort or MEMCACHEDLOCK_BEST_EFFORT=on",
-                  server.name(), spec.key.text()),
+                  server.name(), spec.key.text(), eviction_advice),
       spec.key.text(), server.name());
 }
 

@@ -17,27 +17,15 @@ namespace memcachedlock::detail {
   return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
 }
 
-/// Returns how much longer the server's restart guard blocks a lease. The restart pause is not
-/// included. Uses cached server metadata and sends no request.
-[[nodiscard]] inline std::chrono::milliseconds restart_guard_left(Server& server,
-                                                                  RestartGuard guard,
-                                                                  std::chrono::milliseconds lease) {
-  RestartTracker& tracker = server.restart_tracker();
-  if (!tracker.has_seen_metadata()) return {};
-  const auto now = Clock::now();
-  const Admission admission = tracker.decide(guard, lease, now);
-  if (admission.is_admitted || admission.is_restart_pause) return {};
-  return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
-}
-
-/// For a majority lock, returns the maximum over its servers.
+/// See RestartTracker::guard_left(). For a majority lock, returns the maximum over its servers.
 [[nodiscard]] inline std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
   const LockOptions& options = lock->options;
   if (!lock->is_majority())
-    return restart_guard_left(lock.server(), options.restart_guard, options.timeout);
+    return lock.server().restart_tracker().guard_left(options.restart_guard, options.timeout);
   std::chrono::milliseconds longest{0};
   for (Server* const server : lock->replica_servers())
-    longest = std::max(longest, restart_guard_left(*server, RestartGuard::strict, options.timeout));
+    longest = std::max(longest,
+                       server->restart_tracker().guard_left(RestartGuard::strict, options.timeout));
   return longest;
 }
 

@@ -20,12 +20,6 @@
 
 namespace memcachedlock {
 
-struct detail::DiagnosisWriter {
-  static std::string& problem(Diagnosis& result) { return result.problem_; }
-  static bool& has_served_locks(Diagnosis& result) { return result.has_served_locks_; }
-  static bool& needs_login(Diagnosis& result) { return result.needs_login_; }
-};
-
 namespace {
 
 using detail::Clock;
@@ -124,8 +118,13 @@ void set_version_and_clock(const detail::Statistics& stats, Diagnosis& result) {
     result.clock_offset = seconds_stat(stats, "time") - now.time_since_epoch();
 }
 
-void read_statistics_and_metadata(const MemcachedClient& client, detail::Server& server,
-                                  const Key& unused_key, Diagnosis& result) {
+struct ServerUse {
+  bool has_served_locks;
+  bool needs_login;
+};
+
+ServerUse read_statistics_and_metadata(const MemcachedClient& client, detail::Server& server,
+                                       const Key& unused_key, Diagnosis& result) {
   const auto stats = server.statistics("");
   set_version_and_clock(stats, result);
   const auto settings = optional_statistics(server, "settings");
@@ -135,9 +134,8 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   result.evicts = result.tells_settings && text_stat(settings, "evictions") != "off";
   result.allows_flush = text_stat(settings, "flush_enabled") == "yes";
   result.is_proxy = text_stat(settings, "proxy_enabled") == "yes";
-  detail::DiagnosisWriter::needs_login(result) =
-      text_stat(settings, "auth_enabled_sasl") == "yes" ||
-      text_stat(settings, "auth_enabled_ascii") == "yes";
+  const bool needs_login = text_stat(settings, "auth_enabled_sasl") == "yes" ||
+                           text_stat(settings, "auth_enabled_ascii") == "yes";
   result.evictions = detail::count_evictions(stats);
   result.flushes = numeric_stat(stats, "cmd_flush");
   result.out_of_memory = numeric_stat(stats, "store_no_memory");
@@ -149,7 +147,6 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
       std::max(numeric_stat(settings, "maxconns"), numeric_stat(stats, "max_connections"));
 
   const auto metadata = server.records().read(unused_key).metadata;
-  detail::DiagnosisWriter::has_served_locks(result) = metadata.has_value();
   if (metadata && metadata->parsed) {
     result.list = metadata->parsed->lists();
     result.longest_lease = metadata->parsed->max_lease;
@@ -171,6 +168,7 @@ void read_statistics_and_metadata(const MemcachedClient& client, detail::Server&
   } catch (const ServerError& error) {
     result.differs = error.what();
   }
+  return {metadata.has_value(), needs_login};
 }
 
 [[noreturn]] void throw_unsuitable(const detail::Server& server, std::string_view problem) {
@@ -267,7 +265,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.is_proxy = !result.version.empty() &&
                         text_stat(optional_statistics(probe, "settings"), "proxy_enabled") == "yes";
     } else {
-      read_statistics_and_metadata(client, server, unused_key, result);
+      const ServerUse use = read_statistics_and_metadata(client, server, unused_key, result);
+      result.has_served_locks_ = use.has_served_locks;
+      result.needs_login_ = use.needs_login;
     }
     measure_round_trips(server, unused_key, rounds, result);
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
@@ -281,10 +281,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.authority_ends = certificate_expiry.authorities;
     }
   } catch (const Error& error) {
-    detail::DiagnosisWriter::problem(result) = error.what();
+    result.problem_ = error.what();
   } catch (const detail::Failure& failure) {
-    detail::DiagnosisWriter::problem(result) =
-        fmt::format("{} is unavailable: {}", server.name(), failure.what());
+    result.problem_ = fmt::format("{} is unavailable: {}", server.name(), failure.what());
   }
   return result;
 }

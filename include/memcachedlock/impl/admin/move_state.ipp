@@ -30,6 +30,7 @@
 #include <string>
 
 #include "../cluster/address_checks.hpp"
+#include "memcachedlock/detail/messages/evictions.hpp"
 #include "memcachedlock/detail/messages/tool_command.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -84,10 +85,8 @@ void check_server_can_take_part(MembershipTracker& membership_tracker,
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", view.server->name()));
     }
     if (has_server(new_list, *view.server) && view.server->clock_reader().has_evicted()) {
-      problems.push_back(fmt::format(
-          "{} has evicted items, so clients would refuse it; restart it with -M and dedicate it to "
-          "locks",
-          view.server->name()));
+      problems.push_back(fmt::format("{} has evicted items, so clients would refuse it; {}",
+                                     view.server->name(), eviction_advice));
     }
     check_addresses(membership_tracker, *view.server, placeholder_key());
   } catch (const Error& error) {

@@ -8,6 +8,7 @@
 #include "../base/event_buffer.hpp"
 #include "../base/failure.hpp"
 #include "../server/metadata_store.hpp"
+#include "memcachedlock/detail/messages/evictions.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
 
@@ -107,7 +108,7 @@ class ServerPoll final : public Scheduler::Task {
     if (const auto error = poll_now(cluster, server_, lease_, limit))
       return error->substr(prefix.size());
     if (server_.clock_reader().has_evicted())
-      return server_.name() + " has evicted items; restart it with -M and dedicate it to locks";
+      return server_.name() + " has evicted items; " + eviction_advice;
     return std::nullopt;
   }
 

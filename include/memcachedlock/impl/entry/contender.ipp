@@ -144,8 +144,9 @@ AttemptResult Contender::try_acquire(QueueJoinPolicy queue_join_policy) {
       return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
     entry_.note_admitted(admission.cache_generation);
-    // A new client knows the server's latency only from here on.
-    if (spec().options.renew) connect_early_if_distant(routed_lock());
+    // A new client knows the server's latency only from here on. A failure is left to the renewal.
+    if (spec().options.renew && is_too_distant_to_connect_later(routed_lock()))
+      try_to_connect_for_renewal(routed_lock());
 
     // Lengthen the initial lease if the server has recently responded so slowly that a short lease
     // might expire before it can be renewed.
@@ -611,7 +612,7 @@ std::optional<milliseconds> Contender::short_lease(const Entry& our_entry, bool 
        .last_poll = entry_.queue_wait().last_poll(),
        .now = Clock::now()});
   // The later confirmation needs a background thread and its connection.
-  return lease && can_renew(routed_lock()) ? lease : std::nullopt;
+  return lease && try_to_connect_for_renewal(routed_lock()) ? lease : std::nullopt;
 }
 
 AttemptResult Contender::accept_handoff(Handoff handoff) {

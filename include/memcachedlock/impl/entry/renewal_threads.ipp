@@ -37,11 +37,11 @@ void prepare_renewal(const RoutedLock& lock) {
 
 /// The first renewal has two thirds of the lease, and gets 32 round trips for TLS, SASL and the
 /// batches of a set.
-void connect_early_if_distant(const RoutedLock& lock) {
-  if (lock->options.timeout < 48 * lock.server().round_trips().last()) (void)can_renew(lock);
+bool is_too_distant_to_connect_later(const RoutedLock& lock) {
+  return lock->options.timeout < 48 * lock.server().round_trips().last();
 }
 
-bool can_renew(const RoutedLock& lock) {
+bool try_to_connect_for_renewal(const RoutedLock& lock) {
   try {
     start_renewal_threads(lock);
     lock.server().open_background_connection(lock->key);

@@ -11,9 +11,11 @@
 #include <memory>
 #include <optional>
 #include <stop_token>
+#include <string>
 #include <string_view>
 
 #include "../entry/held_entry.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
 #include "../spec/lock_spec.hpp"
@@ -65,7 +67,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] FencingToken token_of(std::string_view key) const final;
   [[nodiscard]] std::stop_token lost() final;
   [[nodiscard]] bool is_reporting_loss() const final { return loss_signal_.is_in_stop_callback(); }
-  [[nodiscard]] const char* loss_advice() const noexcept final;
+  [[nodiscard]] std::string loss_advice() const final;
   void warn_if_lost() noexcept final;
 
   /// Returns the lock's configuration together with the server where it was first acquired.
@@ -116,10 +118,13 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// warn_if_lost() stays silent. A token from lost() does not count, because nobody may check it.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
   /// Schedules a report of the loss for 10 s after the lease expires, in case no release has
-  /// reported it by then. Does nothing if the watchdog is already running. Most leases have no
-  /// watchdog, because starting one would slow down every acquire. Throws std::system_error if no
-  /// thread can be started.
+  /// reported it by then. Does nothing if the watchdog is already running, as it is for a lease
+  /// with automatic renewal. Throws std::system_error if no thread can be started.
   void schedule_expiry_report();
+  /// The error of the last background renewal, which is null if that renewal succeeded.
+  using RenewalError = std::shared_ptr<const std::string>;
+  [[nodiscard]] RenewalError renewal_error() const noexcept;
+  void set_renewal_error(RenewalError error) noexcept;
   /// Returns whether the lease was lost. The result remains valid after the release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_signal_.has_fired(); }
 
@@ -239,6 +244,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] Clock::time_point inner_deadline() const noexcept {
     return renewal_policy_.requests().inner_deadline();
   }
+  [[nodiscard]] const char* outage_advice() const;
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
 
   const RoutedLock lock_;
@@ -246,6 +252,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   RenewalPolicy renewal_policy_;
   std::atomic<Clock::time_point> at_least_end_;
   LossSignal loss_signal_;
+  RenewalError renewal_error_ MCL_GUARDED_BY(atfork_mutex);
   std::atomic<bool> is_loss_reported_{false};
   std::atomic<bool> has_warned_of_reentry_{false};
   enum class WatchdogMode { off, after_expiry, at_loss_deadline };

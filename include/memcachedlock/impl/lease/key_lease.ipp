@@ -13,6 +13,7 @@
 #include <exception>
 #include <utility>
 
+#include "../base/text.hpp"
 #include "../waiting/local_queue.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -115,7 +116,7 @@ void KeyLease::warn_if_lost() noexcept {
              "the lease on \"{}\" was lost during {} ms of work, so another holder may have run "
              "concurrently; {}",
              spec().key.text(), (Clock::now() - renewal_policy_.since()) / milliseconds(1),
-             loss_advice());
+             text_or_out_of_memory([this] { return loss_advice(); }));
 }
 
 void KeyLease::warn_of_unlocked_reentry() noexcept {
@@ -124,7 +125,8 @@ void KeyLease::warn_of_unlocked_reentry() noexcept {
   lock_.warn(WarningKind::lost_lease,
              "the lease on \"{}\" was lost, so its owner runs unlocked until its outermost "
              "unlock(); {}; {}",
-             spec().key.text(), loss_advice(), missed_unlock_advice);
+             spec().key.text(), text_or_out_of_memory([this] { return loss_advice(); }),
+             missed_unlock_advice);
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
@@ -133,7 +135,17 @@ bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
          now + lease_loss_margin(renewal_policy_.current_length()) >= renewal_policy_.limit();
 }
 
-const char* KeyLease::loss_advice() const noexcept {
+KeyLease::RenewalError KeyLease::renewal_error() const noexcept {
+  const MutexLock lock(atfork_mutex);
+  return renewal_error_;
+}
+
+void KeyLease::set_renewal_error(RenewalError error) noexcept {
+  const MutexLock lock(atfork_mutex);
+  renewal_error_.swap(error);  // The old text must be freed outside this mutex.
+}
+
+std::string KeyLease::loss_advice() const {
   const auto now = Clock::now();
   if (const char* const advice = known_loss_cause) return advice;
   if (has_reached_max_hold(now)) return max_hold_advice;
@@ -145,8 +157,16 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_work_outlasted_lease)
     return spec().is_fail_open() ? fail_open_timeout_advice : short_lease_advice;
 
+  const RenewalError error = renewal_error();
+  if (!error) return outage_advice();
+  constexpr std::string_view prefix = "memcachedlock: ";
+  return fmt::format("{}; the last renewal failed: {}", outage_advice(),
+                     error->substr(error->starts_with(prefix) ? prefix.size() : 0));
+}
+
+const char* KeyLease::outage_advice() const {
   const bool is_best_effort = spec().cluster->options().best_effort;
-  if (spec().has_growing_lease() && renewal_policy_.current_length() < length) {
+  if (spec().has_growing_lease() && renewal_policy_.current_length() < renewal_policy_.length()) {
     if (is_best_effort)
       return "the lease had not yet grown to its full duration; check for an outage, eviction, "
              "clock skew or a pause of this process, or increase ZLockOptions::first_lease";

@@ -41,7 +41,7 @@ class LeaseView {
   /// Returns whether the calling thread is inside a stop callback of a token from lost().
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;
   /// Returns the likely cause of a loss and what to do about it. Call only after a loss.
-  [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
+  [[nodiscard]] virtual std::string loss_advice() const = 0;
   /// Warns if the lease was lost, unless the application has already been told.
   virtual void warn_if_lost() noexcept = 0;
   /// Lets the release free the key immediately, even if the minimum lock time

@@ -374,6 +374,11 @@ void RenewedEntry::finish_renewal(BackgroundRenewal& attempt, Clock::time_point 
 /// entries at two servers, only the older one reports `extended`, to avoid duplicate events.
 std::optional<Scheduler::Times> RenewedEntry::report_renewal(const BackgroundRenewal& attempt) {
   held_entry.lock->cluster->report_list_change(held_entry.lock.server());
+  try {
+    lease_.set_renewal_error(
+        attempt.error.empty() ? nullptr : std::make_shared<const std::string>(attempt.error));
+  } catch (const std::bad_alloc&) {  // The report of a loss then names an earlier error.
+  }
   Event event;
   if (!attempt.error.empty() && attempt.should_report_error) {
     event.kind = attempt.renewal.is_server_list_mismatch ? EventKind::servers_differ

@@ -36,7 +36,7 @@ class SetLease final : public LeaseView {
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] std::stop_token lost() override;
   [[nodiscard]] bool is_reporting_loss() const override;
-  [[nodiscard]] const char* loss_advice() const noexcept override;
+  [[nodiscard]] std::string loss_advice() const override;
   void warn_if_lost() noexcept override;
   void waive_at_least() noexcept override;
 

@@ -69,7 +69,7 @@ bool SetLease::is_reporting_loss() const {
 /// Returns the advice to append to the error message about a lost lease. If several keys were lost,
 /// prefers one that expired while the thread was blocked trying to lock it a second time. That
 /// self-deadlock is the root cause, and the other keys expired only because the thread was blocked.
-const char* SetLease::loss_advice() const noexcept {
+std::string SetLease::loss_advice() const {
   const KeyLease* lost_lease = nullptr;
   for (const KeyWithLease& key_with_lease : keys_with_leases_) {
     if (!key_with_lease.lease || key_with_lease.lease->is_inherited() ||

@@ -28,6 +28,13 @@ void remove_all_async(const Replicas& replicas) noexcept {
   }
 }
 
+KeyLease::RenewalError first_renewal_error(const Replicas& replicas) {
+  for (const auto& replica : replicas) {
+    if (auto error = replica ? replica->renewal_error() : nullptr) return error;
+  }
+  return nullptr;
+}
+
 /// Returns the time until which the leases at two of the three servers remain valid.
 Clock::time_point quorum_valid_until(const Replicas& replicas) {
   std::array<Clock::time_point, max_replicas> expiry_times{};
@@ -200,6 +207,8 @@ Clock::time_point MajorityLease::next_watchdog_check() const {
 }
 
 std::optional<Clock::time_point> MajorityLease::on_watchdog_check() {
+  if (const Replicas current = replicas(); current != Replicas{})
+    set_renewal_error(first_renewal_error(current));
   if (state() == State::held) {
     if (renewal_policy().has_auto_renewal() && Clock::now() < renewal_policy().limit())
       start_repairs();

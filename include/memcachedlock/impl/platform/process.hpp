@@ -6,6 +6,8 @@
 #include <string>
 #include <string_view>
 
+#include "memcachedlock/detail/process_id.hpp"
+
 namespace memcachedlock::detail {
 
 /// Returns the process generation, a nonzero number that changes in a forked child and in any other
@@ -72,11 +74,6 @@ std::string next_acquisition_id();
 
 /// Returns 128 random bits that identify this process, in hex.
 std::string_view process_random_id();
-
-/// Returns the process_random_id() of the process that generated the acquisition id.
-inline std::string_view process_id_of(std::string_view acquisition_id) {
-  return acquisition_id.substr(0, acquisition_id.find('.'));
-}
 
 /// Returns whether this process generated the acquisition id.
 bool belongs_to_this_process(std::string_view acquisition_id);

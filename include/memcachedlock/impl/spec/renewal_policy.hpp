@@ -60,6 +60,7 @@ class RenewalPolicy {
   }
   /// Returns whether the next holder may reuse this lease's entry.
   [[nodiscard]] bool is_entry_reusable() const;
+  [[nodiscard]] bool began_unverified() const noexcept { return is_unverified_; }
   /// Returns whether the lease may still lack a fencing token, which a renewal provides.
   [[nodiscard]] bool may_lack_token() const noexcept { return is_unverified_ && is_unexposed(); }
   /// Returns the time until which an expired lease can still be renewed: limit() for a provisional

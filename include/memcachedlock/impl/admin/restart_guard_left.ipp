@@ -1,0 +1,34 @@
+#include "memcachedlock/detail/restart_guard_left.hpp"
+
+#include "../cluster/cluster.hpp"
+#include "../server/metadata_store.hpp"
+
+namespace memcachedlock::detail {
+
+/// Shows a new RestartTracker what a client that starts now would find or create.
+RestartGuardLeft read_restart_guard_left(const MemcachedClient& client,
+                                         const ServerAddress& address) {
+  if (client.options().best_effort) return {};
+  Server& server = Cluster::of(client).server_at(address);
+  const Snapshot snapshot = read_metadata(server, {});
+  const ClockReading reading = server.sender().execute(
+      {}, [&](Connection& connection) { return server.clock_reader().read(connection); });
+
+  RestartTracker tracker(client.options().restart_window);
+  tracker.note_reading(reading);
+  const bool is_in_use =
+      is_confirmed(snapshot.metadata) &&
+      !RestartTracker::predates_last_flush(*metadata_in(snapshot), reading.flushes);
+  const ServerMetadata metadata =
+      is_in_use ? *metadata_in(snapshot) : tracker.make_metadata({}, reading, reading.time, 0);
+  const auto last_flush = tracker.needs_last_flush_time(metadata)
+                              ? server.sender().execute({}, &Connection::read_last_flush)
+                              : std::nullopt;
+  (void)tracker.observe(metadata, 0, {}, reading.incarnation(), Clock::now(), last_flush);
+
+  const auto for_new_clients = tracker.guard_left(RestartGuard::known, {});
+  return {for_new_clients, is_in_use ? tracker.guard_left(RestartGuard::strict, metadata.max_lease)
+                                     : for_new_clients};
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,91 @@
+#include "cli/wait_chains.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <functional>
+#include <map>
+#include <string_view>
+#include <tuple>
+#include <unordered_map>
+#include <utility>
+
+#include "memcachedlock/detail/process_id.hpp"
+
+namespace memcachedlock::cli {
+
+namespace {
+
+using Chains = std::unordered_map<const LockStatus*, ChainedLock>;
+
+std::chrono::milliseconds hold_time(const LockStatus& lock) {
+  return lock.held_for.value_or(std::chrono::milliseconds(0));
+}
+
+bool is_held_long(const LockStatus& lock) { return hold_time(lock) >= std::chrono::seconds(1); }
+
+/// Waiters in the holder's own process are not in the queue, so an unusually long hold may be the
+/// only sign that they are stuck.
+bool needs_attention(const LockStatus& lock) {
+  const bool is_overdue = !lock.reserved && lock.usual_hold.count() != 0 && is_held_long(lock) &&
+                          hold_time(lock) > 10 * lock.usual_hold;
+  return is_overdue || !lock.waiters.empty();
+}
+
+std::pair<std::string_view, int> thread_of(const Participant& participant) {
+  return {detail::process_id_of(participant.acquisition_id()), participant.thread};
+}
+
+/// A queue names only one thread per process, and none of the holder's own process. The other
+/// threads are in `awaited_items`, provided that they have waited long enough to publish their
+/// waits.
+Chains find_chains(std::span<const LockStatus* const> locks,
+                   const detail::AwaitedItems& awaited_items) {
+  std::map<std::pair<std::string_view, int>, const LockStatus*> by_waiting_thread;
+  std::unordered_map<std::string_view, const LockStatus*> by_item;
+  for (const LockStatus* const lock : locks) {
+    by_item.emplace(lock->item, lock);
+    for (const Participant& waiter : lock->waiters)
+      by_waiting_thread.emplace(thread_of(waiter), lock);
+  }
+  const auto awaited_by = [&](const Participant& holder) {
+    const auto published = awaited_items.find(holder.acquisition_id());
+    return published != awaited_items.end() ? by_item[published->second]
+                                            : by_waiting_thread[thread_of(holder)];
+  };
+
+  Chains chains;
+  for (const LockStatus* const lock : locks) {
+    std::vector<const LockStatus*>& waits_for = (chains[lock] = {lock}).waits_for;
+    for (const Participant& holder : lock->holders) {
+      const LockStatus* const awaited = lock->reserved ? nullptr : awaited_by(holder);
+      if (awaited != nullptr && std::ranges::count(waits_for, awaited) == 0)
+        waits_for.push_back(awaited);
+    }
+  }
+  return chains;
+}
+
+/// Moves the locks that `lock` waits for, and then `lock` itself, from `chains` to `rows`.
+void move_to_rows(const LockStatus* lock, Chains& chains, std::vector<ChainedLock>& rows) {
+  auto node = chains.extract(lock);
+  if (!node) return;
+  for (const LockStatus* const next : node.mapped().waits_for) move_to_rows(next, chains, rows);
+  rows.push_back(std::move(node.mapped()));
+}
+
+}  // namespace
+
+std::vector<ChainedLock> root_causes_first(std::span<const LockStatus* const> locks,
+                                           const detail::AwaitedItems& awaited_items) {
+  Chains chains = find_chains(locks, awaited_items);
+  std::vector<const LockStatus*> sorted(locks.begin(), locks.end());
+  std::ranges::stable_sort(sorted, std::greater(), [&](const LockStatus* lock) {
+    const bool is_blocked = is_held_long(*lock) && !chains.at(lock).waits_for.empty();
+    return std::tuple(is_blocked, needs_attention(*lock), hold_time(*lock));
+  });
+  std::vector<ChainedLock> rows;
+  for (const LockStatus* const lock : sorted) move_to_rows(lock, chains, rows);
+  return rows;
+}
+
+}  // namespace memcachedlock::cli

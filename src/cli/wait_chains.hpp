@@ -1,0 +1,22 @@
+// Finds out which holders are themselves waiting, so that `top` can show the root cause first.
+#pragma once
+
+#include <span>
+#include <vector>
+
+#include "memcachedlock/detail/awaited_items.hpp"
+#include "memcachedlock/inspect.hpp"
+
+namespace memcachedlock::cli {
+
+struct ChainedLock {
+  const LockStatus* lock = nullptr;
+  std::vector<const LockStatus*> waits_for = {};  ///< The locks for which its holders are waiting.
+};
+
+/// Returns `locks` in the order in which an operator should examine them: stuck chains, and then
+/// contended or overdue locks, the longest hold leading. Each lock follows those that it waits for.
+std::vector<ChainedLock> root_causes_first(std::span<const LockStatus* const> locks,
+                                           const detail::AwaitedItems& awaited_items);
+
+}  // namespace memcachedlock::cli
