@@ -8,11 +8,15 @@
 
 using namespace std::chrono_literals;
 
-void make_reports() { std::cout << "making the reports\n"; }
+void make_reports(const memcachedlock::Lease& lease) {
+  // A job that has hung beyond `max_hold` may resume here without its lock.
+  if (lease.owns_lock()) std::cout << "making the reports\n";
+}
 
 memcachedlock::LockOptions job_options() { return {.at_least = 10min, .max_hold = 1h}; }
 
-bool run_once(const memcachedlock::MemcachedClient& client, const std::function<void()>& job,
+bool run_once(const memcachedlock::MemcachedClient& client,
+              const std::function<void(const memcachedlock::Lease&)>& job,
               const memcachedlock::LockOptions& options = job_options()) {
   const auto key_fn = [] { return "reports"; };
   return memcachedlock::with_lock(client, key_fn, job, options).try_call();

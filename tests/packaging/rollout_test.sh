@@ -39,12 +39,13 @@ PATH=$WORK/bin:$PATH timeout 60 "$1" 0
 grep -q 'jq is not installed' <<<"$(PATH=$WORK/bin "$1" 2>&1)"
 
 kill -KILL "$a"
-"$1" 0 2>"$WORK/log" &
+MEMCACHEDLOCK_RESTART_WINDOW=20s "$1" 0 2>"$WORK/log" &
 waiting=$!
 # A script that ignored this server would now finish before its guard does.
 sleep 15
 start a
 wait $waiting
+grep -q 'waiting for .*a.sock is unavailable: the restart guard' "$WORK/log"
 grep -q 'waiting for .*a.sock: .* more' "$WORK/log"
 kill -KILL "$b"
 lock --no-wait

@@ -258,9 +258,20 @@ class RunOnce : public testing::Test {
   const memcachedlock::MemcachedClient other_host = patient_client(server.address());
 };
 
+auto ignoring_lease(const Job& job) {
+  return [job](const memcachedlock::Lease& /*lease*/) { job(); };
+}
+
+TEST_F(RunOnce, JobWritesNothingWithoutItsLease) {
+  const memcachedlock::Lock not_held(host, "reports");
+  testing::internal::CaptureStdout();
+  scheduled::make_reports(not_held.lease());
+  EXPECT_EQ(testing::internal::GetCapturedStdout(), "");
+}
+
 TEST_F(RunOnce, FailedJobKeepsTheKey) {
-  EXPECT_THROW(scheduled::run_once(host, fail), WorkFailed);
-  EXPECT_FALSE(scheduled::run_once(other_host, succeed));
+  EXPECT_THROW(scheduled::run_once(host, ignoring_lease(fail)), WorkFailed);
+  EXPECT_FALSE(scheduled::run_once(other_host, ignoring_lease(succeed)));
 }
 
 TEST_F(RunOnce, HungJobLosesTheKey) {
@@ -269,13 +280,13 @@ TEST_F(RunOnce, HungJobLosesTheKey) {
   options.at_least /= 1000;
   options.max_hold /= 1000;
   const HungJob hung(
-      [&](const Job& job) { eventually([&] { return scheduled::run_once(host, job, options); }); });
-  EXPECT_TRUE(eventually([&] { return scheduled::run_once(other_host, succeed); }));
+      [&](const Job& job) { eventually([&] { return scheduled::run_once(host, ignoring_lease(job), options); }); });
+  EXPECT_TRUE(eventually([&] { return scheduled::run_once(other_host, ignoring_lease(succeed)); }));
 }
 
 TEST_F(RunOnce, RunsNothingWhileTheServerIsDown) {
   server.stop();
-  EXPECT_THROW(scheduled::run_once(host, fail), Unavailable);
+  EXPECT_THROW(scheduled::run_once(host, ignoring_lease(fail)), Unavailable);
 }
 
 }  // namespace
