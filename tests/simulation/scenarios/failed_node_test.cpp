@@ -629,6 +629,25 @@ TEST_F(BestEffortProxy, AWaitForAKeyOnADeadNodeHidesNoDeadlock) {
   EXPECT_TRUE(sim::is_within(sim::time_of(mcl::with_lock(proxied, "good2", inner)), 5s, 6'100ms));
 }
 
+TEST_F(BestEffortProxy, DeadlockChecksLeaveOutTheItemsOfASecondFailedNode) {
+  const auto proxied = proxy_client();
+  EXPECT_FALSE(runs_locked(proxied, "dead"));
+  mcl::Lock other(new_client(), "good2");
+  const std::lock_guard held(other);
+  const std::jthread waiter([&](const std::stop_token& stop) {
+    mcl::Lock lock(proxied, "good2", {.timeout = 1s});
+    EXPECT_THROW(mcl::with_lock(proxied, "good1", [&] { lock.lock(stop); })(), mcl::Cancelled);
+  });
+  sim::sleep(5s);
+  failing_prefix = "memcachedlock:^waits";
+  time_to_fail = 0s;
+  sim::sleep(5s);
+
+  EXPECT_GT(std::exchange(failures, 0), 0);
+  sim::sleep(5s);
+  EXPECT_EQ(failures, 0);
+}
+
 /// The parameter is how long the proxy takes to report the failure.
 class BestEffortNode : public BestEffortProxy,
                        public testing::WithParamInterface<std::chrono::milliseconds> {
@@ -645,6 +664,37 @@ class BestEffortNode : public BestEffortProxy,
   std::deque<mcl::Lock> bad_locks;
   std::deque<mcl::Lock> good_locks;
 };
+
+TEST_P(BestEffortNode, LeavesTheDeadlockChecksBatched) {
+  const auto many = proxy_client();
+  mcl::Lock job(many, "good/job");
+  job.lock();
+  std::deque<std::jthread> waiters;
+  for (int number = 0; number < 100; ++number) {
+    waiters.emplace_back([&, number] {
+      const auto inner = mcl::with_zlock<Conflict>(many, "good/job", [] {}, {.timeout = 1min});
+      mcl::with_lock(many, fmt::format("good/{}", number), inner)();
+    });
+  }
+  sim::sleep(2s);
+  time_to_fail = GetParam();
+  EXPECT_FALSE(runs_locked(many, "bad"));
+  sim::this_host().lag = 10ms;
+  sim::sleep(5s);
+
+  const auto nest = [&](const std::string& outer, const std::string& inner) {
+    mcl::Lock lock(many, outer);
+    const std::lock_guard guard(lock);
+    sim::sleep(100ms);
+    (void)runs_locked(many, inner);
+  };
+  const auto deadlock = [&] {
+    const std::jthread other([&] { nest("good/a", "good/b"); });
+    nest("good/b", "good/a");
+  };
+  EXPECT_TRUE(sim::is_within(sim::time_of(deadlock), 200ms, 1s));
+  job.unlock();
+}
 
 TEST_P(BestEffortNode, FailsNoOtherThreadOfABatch) {
   const auto work = [&](const std::string& key) {

@@ -29,32 +29,53 @@ ItemRequest wait_edge_request(const Cluster& cluster, const Key& lock, std::stri
   return {&cluster.server_of(lock), wait_edge_name(cluster.options().prefix, holder)};
 }
 
-void send_one_batch(Server& server, std::span<ItemRequest* const> batch) try {
+void send_one_batch(Server& server, std::span<ItemRequest* const> batch) {
   std::vector<Connection::Write> writes;
   for (const ItemRequest* const request : batch)
     writes.emplace_back(request->write).key = request->name;
-  auto snapshots = server.write_and_read_items(writes, batch.front()->name);
-  for (std::size_t index = 0; index < batch.size(); ++index)
-    batch[index]->result = std::move(snapshots[index].lock);
-} catch (const Error&) {
-  // An acquire notices the failure of its own server by itself.
+
+  const auto sent_at = Clock::now();
+  try {
+    auto snapshots = server.write_and_read_items(writes, batch.front()->name);
+    for (std::size_t index = 0; index < batch.size(); ++index)
+      batch[index]->result = std::move(snapshots[index].lock);
+  } catch (const NodeUnavailable&) {
+    std::vector<std::string> items;
+    for (const ItemRequest* const request : batch) items.push_back(request->name);
+    server.node_failures().note_failed_items(items, Clock::now() - sent_at);
+  } catch (const Error&) {
+    // An acquire notices the failure of its own server by itself.
+  }
+}
+
+/// One item on a failed node behind a proxy would fail its whole batch. Items whose health is
+/// unknown are therefore sent one at a time, until the probe has tested the rest.
+void send_to_server(Server& server, std::vector<ItemRequest*> requests) {
+  using Verdict = NodeFailures::Verdict;
+  while (!requests.empty()) {
+    std::vector<ItemRequest*> sendable;
+    for (ItemRequest* const request : std::exchange(requests, {})) {
+      const Verdict verdict =
+          server.node_failures().decide_background_request(request->name, Clock::time_point::max());
+      if (verdict == Verdict::send) sendable.push_back(request);
+      if (verdict == Verdict::wait_for_probe) requests.push_back(request);
+    }
+    if (sendable.empty() && !requests.empty()) {
+      sendable.push_back(requests.back());
+      requests.pop_back();
+    }
+
+    const std::size_t batch_size = server.records().batch_size(
+        sendable, [](auto* request) -> auto& { return *request; });
+    for_each_chunk(sendable, batch_size,
+                   [&](std::span<ItemRequest*> batch) { send_one_batch(server, batch); });
+  }
 }
 
 void send_in_batches(std::span<ItemRequest> requests) {
   GroupedBy<Server, ItemRequest*> by_server;
   for (ItemRequest& request : requests) group_of(*request.server, by_server).push_back(&request);
-
-  for (auto& server_and_requests : by_server) {
-    Server& server = *server_and_requests.first;
-    // One key on a failed node behind a proxy would fail its whole batch.
-    const std::size_t batch_size =
-        server.node_failures().is_any_recent()
-            ? 1
-            : server.records().batch_size(
-                  server_and_requests.second, [](auto* request) -> auto& { return *request; });
-    for_each_chunk(server_and_requests.second, batch_size,
-                   [&](std::span<ItemRequest*> batch) { send_one_batch(server, batch); });
-  }
+  for (auto& [server, own_requests] : by_server) send_to_server(*server, std::move(own_requests));
 }
 
 }  // namespace
