@@ -288,10 +288,7 @@ CasResult RecordStore::compare_and_swap(const Key& key, Record* record, const Li
                                   ? connection.compare_and_swap(key.item(), value, item_expiry, cas)
                                   : connection.compare_and_delete(key.item(), cas);
 
-    // While a node behind a proxy is failing, an error must belong to the key of its own request.
-    const bool was_deleted = record == nullptr && outcome == CasResult::done;
-    if (was_deleted && !history_.node_failures.is_any_recent())
-      connection.deleted_keys().add(key.item());
+    if (record == nullptr && outcome == CasResult::done) connection.deleted_keys().add(key.item());
     return is_retry && outcome != CasResult::done ? CasResult::unknown : outcome;
   });
 }

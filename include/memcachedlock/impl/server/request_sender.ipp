@@ -45,8 +45,11 @@ void RequestSender::send_using_pool(ConnectionPool& pool, std::string_view key, 
     retry.password =
         retry.fallback_password != nullptr ? retry.fallback_password : password_.preferred_form();
     (*pooled)->set_password(*retry.password);
-    if (!pooled->was_already_open() && history_.node_failures.is_any_recent())
-      (*pooled)->close_with_reset();
+    if (history_.node_failures.is_any_recent()) {
+      if (!pooled->was_already_open()) (*pooled)->close_with_reset();
+      // An error must belong to a key of this request, and a deleted key may be on the failed node.
+      (*pooled)->deleted_keys().clear();
+    }
 
     Clock::duration latency{};
     try {
