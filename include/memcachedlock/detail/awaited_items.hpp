@@ -7,7 +7,11 @@
 #include <span>
 #include <string>
 
-#include "memcachedlock/inspect.hpp"
+namespace memcachedlock {
+class MemcachedClient;
+struct LockStatus;
+struct ServerAddress;
+}  // namespace memcachedlock
 
 namespace memcachedlock::detail {
 

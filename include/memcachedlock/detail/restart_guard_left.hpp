@@ -5,7 +5,10 @@
 
 #include <chrono>
 
-#include "memcachedlock/client.hpp"
+namespace memcachedlock {
+class MemcachedClient;
+struct ServerAddress;
+}  // namespace memcachedlock
 
 namespace memcachedlock::detail {
 
