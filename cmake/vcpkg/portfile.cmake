@@ -1,4 +1,6 @@
 # The vcpkg overlay port. It packages the library from the checkout that contains this file.
+# vcpkg does not notice changes to the sources within one version. After such a change, run
+# `vcpkg remove memcachedlock` and install it again with `--binarysource=clear`.
 get_filename_component(SOURCE_PATH "${CMAKE_CURRENT_LIST_DIR}/../.." ABSOLUTE)
 
 # vcpkg's binary cache ignores the sources, so a stale version in vcpkg.json would reuse an earlier release.

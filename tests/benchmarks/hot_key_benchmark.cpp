@@ -56,8 +56,8 @@ struct Scenario {
 
 std::vector<Scenario> scenarios() {
   if (brief) return {{200us, 2, 2}, {200us, 2, 2, Work::compute}};
-  return {{200us, 4, 4},  {200us, 8, 1},  {1050us, 4, 4},
-          {1050us, 8, 1}, {1050us, 2, 1}, {1050us, 4, 4, Work::compute}};
+  return {
+      {200us, 8, 1}, {1050us, 4, 4}, {1050us, 8, 1}, {1050us, 2, 1}, {1050us, 4, 4, Work::compute}};
 }
 
 enum class Locking { with_zlock, with_lock, peer, row_lock, row_lock_batched, none };
