@@ -316,17 +316,13 @@ TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
 class Pause : public Return {
  protected:
   Pause() { server.restart(); }
-  [[nodiscard]] mcl::MemcachedClient client(
-      const mcl::ClientOptions& options = only_pausing) const {
-    return Return::client(options);
-  }
 };
 
 TEST_F(Pause, IsSatOutByShortLimits) {
-  mcl::Lock lock(client(), "key");
-  mcl::LockSet set(client(), {"a", "b"});
-  mcl::Lock on_loop(client(), "c");
-  mcl::Lock limited(client(), "d", {.max_wait = 1ms});
+  mcl::Lock lock(client(only_pausing), "key");
+  mcl::LockSet set(client(only_pausing), {"a", "b"});
+  mcl::Lock on_loop(client(only_pausing), "c");
+  mcl::Lock limited(client(only_pausing), "d", {.max_wait = 1ms});
   const auto expect_pause = [](const std::function<void()>& acquire) {
     return std::jthread(
         [=] { EXPECT_TRUE(sim::is_within(sim::time_of(acquire), 1'500ms, 1'520ms)); });
@@ -342,7 +338,7 @@ TEST_F(Pause, DoesNotCountTowardsALimit) {
   std::deque<sim::Process> all;
   for (int number = 0; number < 5; ++number) {
     all.emplace_back([&] {
-      mcl::Lock lock(client(), "key");
+      mcl::Lock lock(client(only_pausing), "key");
       EXPECT_TRUE(lock.try_lock_for(1s));
       sim::sleep(100ms);
     });
@@ -363,7 +359,7 @@ TEST_F(Pause, EndsSoonAfterTheFirstUse) {
 
 // Fault: the server restarts again during the pause. Promise: the client is still a new one.
 TEST_F(Pause, IsFollowedByNoGuard) {
-  const sim::Process job([&] { lock_once(mcl::Lock(client(), "key")); });
+  const sim::Process job([&] { lock_once(mcl::Lock(client(only_pausing), "key")); });
   sim::sleep(1'200ms);
   server.restart();
   EXPECT_LT(sim::time_of([&] { job.join(); }), 2s);
@@ -371,13 +367,13 @@ TEST_F(Pause, IsFollowedByNoGuard) {
 
 TEST_F(Pause, CanBeSwitchedOff) {
   lock_once(mcl::Lock(client({.restart_window = 0s}), "key"));
-  lock_once(mcl::Lock(client(), "key", {.restart_guard = mcl::RestartGuard::off}));
+  lock_once(mcl::Lock(client(only_pausing), "key", {.restart_guard = mcl::RestartGuard::off}));
   EXPECT_LT(sim::now(), 30ms);
 }
 
 TEST_F(Pause, EndsWithACancellation) {
   const std::jthread thread([&](const std::stop_token& stop) {
-    EXPECT_THROW(lock_once(mcl::Lock(client(), "key"), stop), mcl::Cancelled);
+    EXPECT_THROW(lock_once(mcl::Lock(client(only_pausing), "key"), stop), mcl::Cancelled);
     EXPECT_LT(sim::now(), 101ms);
   });
   sim::sleep(100ms);
