@@ -240,6 +240,9 @@ TEST_F(Names, ThatResolveLateStillLeadToTheirServer) {
 // Fault: the name leads to an address that is silent, while its server is well. Promise: the check
 // of that address delays no renewal.
 TEST_F(Names, ThatLeadToASilentAddressDelayNoRenewal) {
+  // A renewal waits two round trips for the restart watch's connection, and then connects to the
+  // silent address. Those round trips must therefore outlast a thread switch.
+  sim::this_host().lag = 1ms;
   mcl::Lock held = new_lock({.timeout = 300ms, .renew = true});
   held.lock();
   sim::sleep(1s);
