@@ -2,6 +2,7 @@
 
 #include "../cluster/cluster.hpp"
 #include "../server/metadata_store.hpp"
+#include "memcachedlock/client.hpp"
 
 namespace memcachedlock::detail {
 
