@@ -76,6 +76,9 @@ TEST(Doctor, FailsExactlyWhileANewClientWouldWait) {
     EXPECT_EQ(run({"run", "job", "--no-wait", "--", "true"}).status, 0);
     const Ended after_use = run({"doctor"});
     EXPECT_TRUE(after_use.status == 0 || contains(after_use.output, "p99")) << after_use.output;
+
+    (void)server.ask("flush_all 3600");  // A flush that is still pending starts no guard.
+    EXPECT_TRUE(eventually([&] { return !is_refusing(); }));
   }
 }
 

@@ -13,13 +13,13 @@ RestartGuardLeft read_restart_guard_left(const MemcachedClient& client,
   Server& server = Cluster::of(client).server_at(address);
   const Snapshot snapshot = read_metadata(server, {});
   const ClockReading reading = server.sender().execute(
-      {}, [&](Connection& connection) { return server.clock_reader().read(connection); });
+      {}, [&](Connection& connection) { return server.clock_reader().read_and_check(connection); });
 
   RestartTracker tracker(client.options().restart_window);
   tracker.note_reading(reading);
-  const bool is_in_use =
-      is_confirmed(snapshot.metadata) &&
-      !RestartTracker::predates_last_flush(*metadata_in(snapshot), reading.flushes);
+  const bool is_in_use = is_confirmed(snapshot.metadata) &&
+                         !RestartTracker::predates_last_flush(
+                             *metadata_in(snapshot), server.restart_tracker().flush_count());
   const ServerMetadata metadata =
       is_in_use ? *metadata_in(snapshot) : tracker.make_metadata({}, reading, reading.time, 0);
   const auto last_flush = tracker.needs_last_flush_time(metadata)
