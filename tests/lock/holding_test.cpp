@@ -214,6 +214,9 @@ TYPED_TEST(Holding, AForkedChildNotifiesNoObserver) {
 // Fault: the process is copied without fork(), as by a snapshot. Promise: only the original holds
 // the lock.
 TYPED_TEST(Holding, ACopyOfTheProcessHoldsNothing) {
+#ifdef SANITIZED
+  GTEST_SKIP() << "the copy hangs if a background thread has locked the sanitizer's heap";
+#endif
   auto held = this->make();
   held.lock();
   Shared<std::atomic<int>> outcome;
