@@ -1,5 +1,5 @@
 // Rules of the protocol that matter only in a race which the random workload hardly ever meets.
-// Each scenario fails with one fault of planted_faults.txt.
+// Each scenario fails if its rule is removed.
 #include <string>
 #include <system_error>
 #include <utility>
@@ -27,6 +27,34 @@ TEST_F(Rules, ALateRemovalMissesAConfirmedHolderAfterARewrite) {
   ASSERT_NE(record().find(" +holder.1:"), std::string::npos) << "no rewrite: " << record();
   append(" !holder.1:0");
   EXPECT_FALSE(lock.try_lock());
+}
+
+// Fault: a confirmed entry is removed before its holder gets the response, and a delayed join then
+// stores it again. Promise: a waiter that has watched the first entry cannot remove the holder.
+TEST_F(Rules, AnEntryThatADelayedJoinStoresAgainIsNotUsed) {
+  const std::string end = time_in(3'600);
+  put("mcl2 " + end + " +" + entry("first.1", end));
+  std::string confirmed_id;
+  FaultProxy proxy(server.port());
+  proxy.follow([&](std::string& request) {
+    const std::size_t op = request.find(" =");
+    if (op == std::string::npos || !confirmed_id.empty()) return "";
+    confirmed_id = request.substr(op + 2, request.find(':', op) - op - 2);
+    request.erase(0, request.find("gets "));
+    sim::sleep(500ms);
+    put("mcl2 " + end + " +" + entry(confirmed_id, time_in(0), "400"));
+    return "";
+  });
+  const sim::Process first([&] {
+    sim::await([&] { return sim::waiters(server) == 1; });
+    append(" -first.1");
+  });
+
+  mcl::Lock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 400ms});
+  lock.lock();
+  ASSERT_NE(confirmed_id, "");
+  append(" !" + confirmed_id + ":1");
+  EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
 // Fault: a silent waiter is granted the lock while its removal is on the way. Promise: it gets a

@@ -324,8 +324,15 @@ std::optional<Response> Contender::check_for_evictions(const Record& record,
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
                                                             const Entry& our_entry,
                                                             const Snapshot& snapshot) {
+  // Our write may have reached an entry that waiters have since removed, and that a delayed join
+  // has stored again. Another write would repeat a COUNT that they have watched, so keep the
+  // expired lease, which makes the acquire start over (PROTOCOL.md, "Rules of watched leases").
+  const EntryWriter::LastWrite& last_write = entry_.writer().last_write();
+  const bool has_expired = Clock::now() >= last_write.started + entry_.writer().lease();
+  if (our_entry.count < last_write.count && has_expired) return std::nullopt;
+
   const LeaseCheck check = check_lease(record, our_entry,
-                                       {.last_write = entry_.writer().last_write(),
+                                       {.last_write = last_write,
                                         .lease = entry_.writer().lease(),
                                         .has_unacked_write = entry_.writer().unacked_writes() > 0,
                                         .was_unbounded = was_unbounded_in_last_read_});
