@@ -13,7 +13,7 @@ set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS_PRIVATE_DIRS ${CMAKE_CURRENT_BINARY_DIR})
 set(CPACK_DEBIAN_PACKAGE_GENERATE_SHLIBS ON)
 
 set(package_version "${PROJECT_VERSION}-${CPACK_DEBIAN_PACKAGE_RELEASE}")
-set(common "memcachedlock is a distributed lock library for C++20. It provides mutexes,
+set(common "memcachedlock is a distributed lock library for C++23. It provides mutexes,
 reader-writer locks, semaphores and leader election across processes and
 hosts, using leases that are stored in memcached.")
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_NAME libmemcachedlock${so_version})

@@ -1,6 +1,4 @@
 find_package(SQLite3)
-find_package(PkgConfig)
-pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
 pkg_check_modules(ROCKSDB QUIET IMPORTED_TARGET rocksdb)
 find_package(Boost 1.77 QUIET CONFIG OPTIONAL_COMPONENTS fiber)
 find_package(TBB QUIET CONFIG)

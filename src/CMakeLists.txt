@@ -9,7 +9,7 @@ foreach(layer IN LISTS layers)
   target_sources(memcachedlock PRIVATE ${sources})
 endforeach()
 # Without a unity build, parsing these headers takes most of the compile time, so precompile them.
-if(top_level AND NOT unity_build AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
+if(PROJECT_IS_TOP_LEVEL AND NOT unity_build AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
   target_precompile_headers(memcachedlock PRIVATE
     <algorithm> <chrono> <condition_variable> <functional> <map> <memory> <mutex> <optional> <span> <thread>
     <variant> <vector> <fmt/format.h>)

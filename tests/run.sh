@@ -126,9 +126,9 @@ packages_of() {
     newest) echo memcached ;;
     packages) echo memcached curl git zip unzip ;;
     debian13) echo mmdebstrap git ;;
-    arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
-    oldest) echo $test_packages g++-11 ;;
-    *) echo $test_packages clang libclang-rt-dev lld llvm clang-tidy-22 lintian strace valgrind libhiredis-dev ;;
+    arm64 | i386) echo memcached mmdebstrap qemu-user clang-22 lld-22 ;;
+    oldest) echo $test_packages ;;
+    *) echo $test_packages clang-22 libclang-rt-22-dev lld-22 llvm-22 clang-tidy-22 lintian strace valgrind libhiredis-dev ;;
   esac
 }
 
@@ -161,8 +161,8 @@ for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
 done
 
-if [[ " $* " =~ \ (oldest|newest|packages)\  ]] && ! command -v micromamba >/dev/null; then
-  echo "the stages oldest, newest and packages need micromamba" >&2
+if [[ " $* " =~ \ (oldest|newest|packages|debian13|release)\  ]] && ! command -v micromamba >/dev/null; then
+  echo "the stages oldest, newest, packages, debian13 and release need micromamba" >&2
   exit 1
 fi
 

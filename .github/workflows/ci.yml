@@ -27,9 +27,9 @@ jobs:
         with:
           fetch-depth: 0  # abi_test.sh builds the last release
       - run: git config --global --add safe.directory '*'
-      - if: matrix.stage == 'oldest' || matrix.stage == 'newest' || matrix.stage == 'packages'
-        uses: mamba-org/setup-micromamba@v3
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - run: tests/support/install_toolchain.sh /
       - run: tests/run.sh ${{ matrix.stage }}

@@ -41,7 +41,7 @@ class Memcachedlock(ConanFile):
     def validate(self):
         if self.settings.os != "Linux":
             raise ConanInvalidConfiguration("memcachedlock supports only Linux.")
-        check_min_cppstd(self, 20)
+        check_min_cppstd(self, 23)
 
     def layout(self):
         cmake_layout(self)

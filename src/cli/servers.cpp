@@ -32,7 +32,7 @@ constexpr const char* stray_list_advice =
     "it";
 
 bool is_listed(const ServerState& state, const std::string& list) {
-  return (',' + list + ',').find(',' + state.server + ',') != std::string::npos;
+  return (',' + list + ',').contains(',' + state.server + ',');
 }
 
 /// Returns advice if the user has named an unused server that is not in the recorded `list`, and
@@ -69,7 +69,7 @@ std::string summarize_servers(const std::vector<ServerState>& states,
   for (const ServerState& state : states) {
     if (!state.in_use || !state.confirmed) continue;
     std::string list = state.next.empty() ? state.list : state.list + " > " + state.next;
-    if (std::ranges::find(lists, list) == lists.end()) lists.push_back(std::move(list));
+    if (!std::ranges::contains(lists, list)) lists.push_back(std::move(list));
   }
   const bool all_responded =
       std::all_of(states.begin(), states.end(),

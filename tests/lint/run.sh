@@ -21,7 +21,7 @@ mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
 # Also left out: files that only include a header.
 others='^(?!.*/build/lint/(examples/|tests/alone/))'
 {
-  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++20 -Iinclude -Iexamples{,/catalog,/handler} &&
+  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++23 -Iinclude -Iexamples{,/catalog,/handler} &&
     run-clang-tidy-22 "${tidy[@]}" -p build/lint "$others"
 } 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log || { grep -E 'error|signal' $log; exit 1; }
 

@@ -5,8 +5,7 @@
 set -euo pipefail
 architecture=$1
 source=$(cd "$(dirname "$0")/../.." && pwd)
-# shellcheck source=/dev/null
-release=${2:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
+release=${2:-trixie}  # The libstdc++ of Debian 12 lacks parts of C++23.
 case $architecture in
   arm64) machine=aarch64 ;;
   i386) machine=i686 ;;
@@ -19,13 +18,15 @@ trap 'rm -rf "$work"' EXIT
 
 # Only unpacked: nothing of that machine has to run for it.
 mmdebstrap --quiet --variant=extract --architectures="$architecture" \
-  --include=libmemcached-dev,libfmt-dev,libssl-dev,libgtest-dev,libcli11-dev,nlohmann-json3-dev \
+  --include=libstdc++-14-dev,libmemcached-dev,libfmt-dev,libssl-dev,libgtest-dev,libcli11-dev,nlohmann-json3-dev \
   "$release" "$work/root" >/dev/null
 
 cat >"$work/toolchain.cmake" <<END
 set(CMAKE_SYSTEM_NAME Linux)
 set(CMAKE_SYSTEM_PROCESSOR $machine)
-set(CMAKE_CXX_COMPILER $machine-linux-gnu-g++)
+set(CMAKE_CXX_COMPILER clang++-22)
+set(CMAKE_CXX_COMPILER_TARGET $machine-linux-gnu)
+set(CMAKE_LINKER_TYPE LLD)
 set(CMAKE_LIBRARY_ARCHITECTURE $triplet)
 set(CMAKE_FIND_ROOT_PATH $work/root)
 set(CMAKE_FIND_ROOT_PATH_MODE_PROGRAM NEVER)

@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
-# oldest_test.sh: runs the tests of locks and faults with g++ 11 and libmemcached 1.0.18, and takes warnings for
+# oldest_test.sh: runs the tests of locks and faults with libmemcached 1.0.18, and takes warnings for
 # errors. That libmemcached is static and has no SASL, so the tests of logins skip.
-# Needs micromamba, g++-11 (which Debian 12 has), and the packages of the library and of those tests.
+# Needs micromamba, and the packages of the library and of those tests.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/packaging/conda_forge.sh
 work=$PWD/build/oldest
 packages=$work/packages build=$work/build
-export CXX=g++-11
 
-command -v $CXX >/dev/null || { echo "$CXX is missing; Debian 12 has a package of that name" >&2; exit 1; }
 from_conda_forge "$packages" --no-deps libmemcached=1.0.18
 rm -f "$packages"/lib/*.so*  # leaves the archives
 export PKG_CONFIG_PATH=$packages/lib/pkgconfig:$work/prefix/lib/pkgconfig
@@ -25,7 +23,7 @@ cmake -S tests/packaging/consumer -B "$work/found" -G Ninja -DCMAKE_PREFIX_PATH=
 cmake --build "$work/found"
 "$work/found/consumer"
 # shellcheck disable=SC2046  # flags are words
-$CXX -std=c++20 tests/packaging/consumer/main.cpp -o "$work/by_pkg_config" \
+g++ -std=c++23 tests/packaging/consumer/main.cpp -o "$work/by_pkg_config" \
   $(pkg-config --cflags --libs memcachedlock)
 "$work/by_pkg_config"
 
@@ -33,7 +31,7 @@ echo "== Boost 1.78, in front of the newer one of the system"
 boost=$work/boost
 from_conda_forge "$boost" --no-deps boost-cpp=1.78
 # shellcheck disable=SC2046  # flags are words
-$CXX -std=c++20 -w -MD -MF "$work/headers" -I"$boost/include" tests/packaging/old_boost.cpp -o "$work/old_boost" \
+g++ -std=c++23 -w -MD -MF "$work/headers" -I"$boost/include" tests/packaging/old_boost.cpp -o "$work/old_boost" \
   $(pkg-config --cflags --libs memcachedlock) "$boost"/lib/libboost_{coroutine,context}.so -Wl,-rpath,"$boost/lib"
 if grep /usr/include/boost "$work/headers"; then echo "headers of two versions are mixed"; exit 1; fi
 "$work/old_boost"

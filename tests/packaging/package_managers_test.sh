@@ -81,8 +81,8 @@ test_conan() {
   sed -i 's/_PATCH .*/_PATCH 987/' memcachedlock/include/memcachedlock/version.hpp
   quietly conan export memcachedlock/cmake/conan
   grep -qE 'Exported: memcachedlock/[0-9]+\.[0-9]+\.987#' "$work/log" || fail "the version is not from version.hpp"
-  rejects 'required C++ standard (20)' conan create memcachedlock/cmake/conan -s compiler.cppstd=17
-  rejects 'supports only Linux' conan create memcachedlock/cmake/conan -s compiler.cppstd=20 -s os=FreeBSD
+  rejects 'required C++ standard (23)' conan create memcachedlock/cmake/conan -s compiler.cppstd=20
+  rejects 'supports only Linux' conan create memcachedlock/cmake/conan -s compiler.cppstd=23 -s os=FreeBSD
   quietly conan remove --confirm 'memcachedlock/*'  # The version range would select this copy.
 
   new_project "Conan static" memcachedlock
@@ -91,7 +91,7 @@ test_conan() {
   cmp "$source/LICENSE" "$CONAN_HOME"/p/b/memca*/p/licenses/LICENSE
 
   echo "== Conan with a later requirement that rejects OpenSSL 4"
-  quietly conan graph info --requires={memcachedlock,libcurl}/'[*]' -s compiler.cppstd=20
+  quietly conan graph info --requires={memcachedlock,libcurl}/'[*]' -s compiler.cppstd=23
 
   new_project "Conan shared with header-only fmt" memcachedlock
   quietly bash -ec "${commands//--build=missing/--build=missing -o \'*:shared=True\' -o \'fmt/*:header_only=True\'}"
@@ -148,7 +148,7 @@ test_vcpkg() {
     echo "== vcpkg static with $directory/pkgconfig"
     flags=$(PKG_CONFIG_PATH=$VCPKG_ROOT/installed/x64-linux/$directory/pkgconfig pkg-config --cflags --libs memcachedlock)
     # shellcheck disable=SC2086  # The flags are separate words.
-    quietly c++ -std=c++20 main.cpp -o build/service $flags -Wl,--trace
+    quietly c++ -std=c++23 main.cpp -o build/service $flags -Wl,--trace
     if grep -E '/lib(memcached|hashkit)' "$work/log" | grep -vF "$VCPKG_ROOT"; then
       fail "the link needs the system's libmemcached"
     fi

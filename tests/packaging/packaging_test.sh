@@ -33,7 +33,7 @@ echo "== find_package"
 mkdir service
 cp "$source/tests/packaging/consumer/main.cpp" service
 {
-  printf '%s\n' 'cmake_minimum_required(VERSION 3.20)' 'project(service CXX)' 'add_executable(service main.cpp)'
+  printf '%s\n' 'cmake_minimum_required(VERSION 4.4)' 'project(service CXX)' 'add_executable(service main.cpp)'
   readme cmake
 } >service/CMakeLists.txt
 configure -S service -B found -DCMAKE_PREFIX_PATH="$work/prefix"
@@ -76,7 +76,7 @@ cmake --build alone >/dev/null
 alone/consumer
 
 echo "== the headers of a checkout, with warnings that are not ours"
-"$compiler" -std=c++20 -fsyntax-only -Wall -Wextra -Wshadow -Wold-style-cast -Werror -I"$source/include" \
+"$compiler" -std=c++23 -fsyntax-only -Wall -Wextra -Wshadow -Wold-style-cast -Werror -I"$source/include" \
   "$source/tests/packaging/consumer/implementation.cpp"
 
 echo "== add_subdirectory, in a project without RTTI, and with warnings that are not ours"

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # To be sourced: the Debian packages that our scripts need, and functions that install them.
 # shellcheck disable=SC2034  # for scripts that source this
-build_packages="g++ cmake ninja-build pkg-config libmemcached-dev libfmt-dev libssl-dev"
+# g++ 16 and CMake 4.4 must be installed already, because Debian has older versions.
+build_packages="libc6-dev ninja-build pkg-config libmemcached-dev libfmt-dev libssl-dev"
 quick_packages="memcached libgtest-dev openssl sasl2-bin libsasl2-modules util-linux iproute2"
 # 1.77 or later; Debian 12 has 1.74 by the plain name.
 # shellcheck disable=SC1091  # not a file of ours
@@ -25,7 +26,7 @@ has_header() {
 is_there() {
   [[ $(dpkg-query -W -f '${Status}' "$1") != *'ok installed' ]] || return 0
   case $1 in
-    g++ | cmake | pkg-config | memcached | openssl) command -v "$1" ;;
+    pkg-config | memcached | openssl) command -v "$1" ;;
     ninja-build) command -v ninja ;;
     util-linux) command -v unshare ;;
     iproute2) command -v ip ;;

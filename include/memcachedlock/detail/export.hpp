@@ -11,7 +11,7 @@
 #error "memcachedlock reports errors with exceptions: compile without -fno-exceptions"
 #endif
 #if !defined(__cpp_lib_jthread)
-#error "memcachedlock needs <stop_token>: use libstdc++ 11 or later, or libc++ 20 or later"
+#error "memcachedlock needs <stop_token>: use a current libstdc++ or libc++"
 #endif
 
 #define MEMCACHEDLOCK_EXPORT __attribute__((visibility("default")))

@@ -51,7 +51,7 @@ void export_lock_to_environment(const std::string& tokens, const std::string& ho
 bool is_nested() { return !env_var_or_empty(holders_env_var).empty(); }
 
 bool was_started_under_holder(pid_t process, const std::string& holder_id) {
-  return read_environment_variable(process, holders_env_var).find(holder_id) != std::string::npos;
+  return read_environment_variable(process, holders_env_var).contains(holder_id);
 }
 
 pid_t find_blocking_enclosing_run(const LockStatus& lock, bool needs_only_one_slot) {

@@ -1,6 +1,6 @@
 # A program of somebody else: with the installed package, with the sources below it, or with those
 # of a repository.
-cmake_minimum_required(VERSION 3.20)
+cmake_minimum_required(VERSION 4.4)
 project(consumer LANGUAGES CXX)
 if(MEMCACHEDLOCK_SOURCE)
   add_subdirectory(${MEMCACHEDLOCK_SOURCE} memcachedlock)

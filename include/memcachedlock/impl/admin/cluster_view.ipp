@@ -78,8 +78,7 @@ void ClusterView::add_servers_of(const Routing& list,
                                  const std::vector<ServerAddress>& gone_servers) {
   const std::size_t first_added_index = server_views_.size();
   for (Server* server : list.servers()) {
-    if (std::ranges::find(server_views_, server, &ServerView::server) != server_views_.end())
-      continue;
+    if (std::ranges::contains(server_views_, server, &ServerView::server)) continue;
     ServerView& view = server_views_.emplace_back();
     view.server = server;
     view.is_declared_gone = std::find(gone_servers.begin(), gone_servers.end(),

@@ -25,7 +25,7 @@ using std::chrono::milliseconds;
   const std::string_view advice =
       response.starts_with("ERROR metadump not allowed")
           ? "it was started with -X, which disables key listing, so restart it without that option"
-      : response.find("crawler disabled") != std::string_view::npos
+      : response.contains("crawler disabled")
           ? "it was started with -o no_lru_crawler, so restart it without that option"
           : "listing requires memcached 1.4.31 or later and the text protocol without "
             "authentication";
@@ -43,9 +43,7 @@ void reject_proxy(const ServerAddress& server, const ClientOptions& options,
   const auto deadline = std::min(Clock::now() + options.operation_timeout, listing_deadline);
   socket.send("stats\r\n", deadline);
   std::string response;
-  const auto contains = [&](std::string_view text) {
-    return response.find(text) != std::string::npos;
-  };
+  const auto contains = [&](std::string_view text) { return response.contains(text); };
   constexpr std::size_t max_response_size = 65'536;
   while (!contains("END\r\n") && !contains("ERROR") && response.size() < max_response_size) {
     if (!socket.receive(response, deadline)) break;

@@ -140,7 +140,7 @@ std::string parse_host(std::string_view entry, std::string_view text,
   for (const char c : host) {
     // Avoid <cctype>, because the server that a key maps to must not depend on the locale.
     const bool is_alphanumeric = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
-    if (!is_alphanumeric && allowed_punctuation.find(c) == std::string_view::npos)
+    if (!is_alphanumeric && !allowed_punctuation.contains(c))
       reject_server_entry(entry, "not a host name");
   }
   return host;
@@ -227,7 +227,7 @@ ServerAddress parse_entry(std::string_view entry) {
   if (const std::string_view path = unix_socket_path_of(entry); !path.empty()) {
     if (path.size() >= sizeof(sockaddr_un::sun_path))
       reject_server_entry(entry, "the path is too long");
-    if (path.find('\0') != std::string_view::npos) reject_server_entry(entry, "not a path");
+    if (path.contains('\0')) reject_server_entry(entry, "not a path");
     return {std::string(path), 0};
   }
   reject_foreign_syntax(entry);
@@ -235,7 +235,7 @@ ServerAddress parse_entry(std::string_view entry) {
     reject_server_entry(entry, "a stray quotation mark");
   const std::string_view text = without_scheme(entry);
   if (text.starts_with('[')) return parse_ipv6(entry, text);
-  if (text.find("::") != std::string_view::npos || std::ranges::count(text, ':') >= 7) {
+  if (text.contains("::") || std::ranges::count(text, ':') >= 7) {
     reject_server_entry(entry, "an IPv6 address needs brackets");
   }
   // A bare number up to 65535 is most likely a port. Zero and larger numbers are allowed because
@@ -253,8 +253,7 @@ ServerAddress parse_entry(std::string_view entry) {
 
 std::string ServerAddress::to_string() const {
   if (is_unix_socket()) return host;
-  return host.find(':') == std::string::npos ? fmt::format("{}:{}", host, port)
-                                             : fmt::format("[{}]:{}", host, port);
+  return host.contains(':') ? fmt::format("[{}]:{}", host, port) : fmt::format("{}:{}", host, port);
 }
 
 std::vector<ServerAddress> parse_servers(std::string_view list) {

@@ -111,7 +111,7 @@ bool may_be_private_key(std::string_view text) {
     if (base64_run_length >= min_base64_run_length && uppercase_count >= min_uppercase_count)
       return true;
   }
-  return text.find("-----BEGIN") != std::string_view::npos || text.starts_with("pkcs11:");
+  return text.contains("-----BEGIN") || text.starts_with("pkcs11:");
 }
 
 std::string redacted_setting(std::string_view text) {
@@ -142,8 +142,7 @@ std::string percent_encoded(std::string_view text) {
   std::string result;
   for (const char c : text) {
     const bool needs_no_escape = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') ||
-                                 (c >= 'A' && c <= 'Z') ||
-                                 safe_punctuation.find(c) != std::string_view::npos;
+                                 (c >= 'A' && c <= 'Z') || safe_punctuation.contains(c);
     if (needs_no_escape) {
       result += c;
     } else {

@@ -34,8 +34,7 @@ void validate_credentials(const ClientOptions& options) {
   if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
     throw InvalidOption("ClientOptions::sasl_user requires Protocol::binary");
   }
-  if (options.sasl_user.find('\0') != std::string::npos ||
-      options.sasl_password.find('\0') != std::string::npos) {
+  if (options.sasl_user.contains('\0') || options.sasl_password.contains('\0')) {
     throw InvalidOption("ClientOptions::sasl_user and sasl_password must not contain a NUL byte");
   }
   if (!options.sasl_user.empty() && !detail::Connection::supports_sasl()) {

@@ -20,7 +20,7 @@ std::unique_ptr<Coordination> make_coordination(std::string_view servers,
                                                 MembershipTracker& membership_tracker) {
   if (!options.best_effort)
     return std::make_unique<MetadataCoordination>(options, membership_tracker);
-  if (servers.find('>') != std::string_view::npos)
+  if (servers.contains('>'))
     throw InvalidServers(
         "best-effort mode does not follow a server list change (OLD>NEW); give a single list");
   return std::make_unique<BestEffortCoordination>();

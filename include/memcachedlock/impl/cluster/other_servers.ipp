@@ -45,8 +45,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* e
   for (const Routing* list : {membership.next, membership.list}) {
     if (list == nullptr) continue;
     for (Server* server : list->servers()) {
-      if (server != excluded && std::ranges::find(servers, server) == servers.end())
-        servers.push_back(server);
+      if (server != excluded && !std::ranges::contains(servers, server)) servers.push_back(server);
     }
   }
   std::stable_partition(servers.begin(), servers.end(),

@@ -36,7 +36,7 @@ Scheduler::Times next_probe_times(Server& server) {
 
 bool is_in_server_lists(const Cluster& cluster, const Server& server) {
   const auto listed_servers = other_servers(cluster.membership(), nullptr);
-  return std::ranges::find(listed_servers, &server) != listed_servers.end();
+  return std::ranges::contains(listed_servers, &server);
 }
 
 void note_successful_probe(Server& server, Clock::time_point began) {

@@ -30,7 +30,7 @@ void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   };
   const auto version = stats.find("version");
   if (stats.contains("proxy_conn_requests") ||
-      (version != stats.end() && version->second.find("mcrouter") != std::string::npos)) {
+      (version != stats.end() && version->second.contains("mcrouter"))) {
     throw Failure(
         Failure::Kind::bad_response,
         fmt::format("it is a proxy; use the addresses of the memcached servers behind it; {}",

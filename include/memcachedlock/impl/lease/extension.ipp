@@ -37,7 +37,7 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
     : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
       length_(length),
       reason_(reason),
-      has_lease_for_every_key_(std::ranges::find(leases, nullptr) == leases.end()) {
+      has_lease_for_every_key_(!std::ranges::contains(leases, nullptr)) {
   for (RenewalCall& call : calls()) call.length = length;
 }
 

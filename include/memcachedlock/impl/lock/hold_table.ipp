@@ -15,9 +15,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// This is a global because g++ 11 does not allow a constinit vector, and a function-local static
-// would have an initialization guard, which a fork can leave locked.
-const std::vector<std::string> no_lost_keys;
+// A function-local static would have an initialization guard, which a fork can leave locked.
+constinit const std::vector<std::string> no_lost_keys;
 
 constexpr const char* nested_lock_advice =
     "use an RLock for nested calls (which cannot upgrade a shared lock), and otherwise call "

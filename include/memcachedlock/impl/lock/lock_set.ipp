@@ -22,7 +22,7 @@ const std::vector<std::string>& LockSet::lost_keys() const {
 }
 
 FencingToken LockSet::fencing_token(std::string_view key) const {
-  if (std::ranges::find(keys(), key) == keys().end()) detail::throw_unknown_key(key);
+  if (!std::ranges::contains(keys(), key)) detail::throw_unknown_key(key);
   return lease().fencing_token(key);
 }
 

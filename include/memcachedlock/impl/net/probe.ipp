@@ -206,7 +206,7 @@ std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
   if (!statistics) return transient_problem(connection_reset_message);
   if (statistics->empty()) return possible_proxy_problem();
 
-  const bool is_proxy = version.find("mcrouter") != std::string::npos ||
+  const bool is_proxy = version.contains("mcrouter") ||
                         statistics->find("STAT proxy_conn_requests ") != std::string::npos;
   return is_proxy ? std::optional(ServiceProblem{
                         fmt::format("{}; {}", unsuitable_proxy_message, best_effort_advice())})
@@ -271,8 +271,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   try {
     const std::string canonical_host =
         resolve_cached(server.host, options.connect_timeout).canonical_name;
-    if ((server.host + ' ' + canonical_host).find(".cfg.") == std::string::npos)
-      return std::nullopt;
+    if (!(server.host + ' ' + canonical_host).contains(".cfg.")) return std::nullopt;
     response =
         query(ProbeTarget(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // The next regular request reports the failure.

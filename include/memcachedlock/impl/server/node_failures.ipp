@@ -74,7 +74,7 @@ class NodeFailures::Probe final : public Scheduler::Task {
     bool has_error = false;
     for (const std::string& item : items) {
       const auto began = Clock::now();
-      while (responses.find('\n') == std::string::npos) {
+      while (!responses.contains('\n')) {
         if (Scheduler::is_this_thread_stopping() ||
             !socket_->receive(responses, began + owner.operation_timeout_))
           return socket_.reset();

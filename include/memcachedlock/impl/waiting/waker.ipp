@@ -1,34 +1,8 @@
 #include "waker.hpp"
 
-#include <pthread.h>
-
 #include <algorithm>
-#include <ctime>
 
 namespace memcachedlock::detail {
-
-namespace {
-
-/// A timed wait that pthread_cancel() can interrupt, and that may return early. libstdc++ 11
-/// declares its condition variable waits noexcept, so a cancellation inside them would abort the
-/// process. With that version, this function calls pthreads directly.
-void wait_cancellably(std::condition_variable& condition, std::unique_lock<std::mutex>& lock,
-                      Clock::duration pause) {
-#if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
-  const auto end = std::chrono::steady_clock::now().time_since_epoch() +
-                   std::min<Clock::duration>(pause, std::chrono::hours(1));
-  const auto whole_seconds = std::chrono::floor<std::chrono::seconds>(end);
-  timespec limit{};
-  limit.tv_sec = static_cast<std::time_t>(whole_seconds.count());
-  limit.tv_nsec = static_cast<long>((end - whole_seconds).count());
-  pthread_cond_clockwait(condition.native_handle(), lock.mutex()->native_handle(), CLOCK_MONOTONIC,
-                         &limit);
-#else
-  condition.wait_for(lock, pause);
-#endif
-}
-
-}  // namespace
 
 void ThreadWaker::wake() {
   if (process_generation_ != process_generation()) return;
@@ -93,7 +67,7 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
   for (auto now = Clock::now(); !has_pending_wake_ && now < until; now = Clock::now()) {
     const auto pause = std::min(until - now, clock_check_interval);
     if (notification_socket == nullptr || !is_socket_reader_ || !notification_socket->is_open()) {
-      wait_cancellably(state_changed_, lock, pause);
+      state_changed_.wait_for(lock, pause);
       continue;
     }
     socket_being_read_ = notification_socket;

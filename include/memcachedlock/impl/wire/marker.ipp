@@ -19,8 +19,7 @@ std::string granted_marker_text(std::uint64_t metadata_id) {
 }
 
 bool granted_marker_matches(std::string_view value, std::uint64_t metadata_id) {
-  return !value.starts_with(' ') ||
-         value.find(granted_marker_text(metadata_id)) != std::string_view::npos;
+  return !value.starts_with(' ') || value.contains(granted_marker_text(metadata_id));
 }
 
 std::string MarkerValue::encode() const {
