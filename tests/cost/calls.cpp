@@ -5,6 +5,7 @@
 #include <netinet/in.h>
 #include <sys/socket.h>
 
+#include <chrono>
 #include <functional>
 #include <iostream>
 #include <map>
@@ -78,7 +79,8 @@ int main(int argc, char** argv) {
       std::vector<std::string> keys;
       keys.reserve(static_cast<std::size_t>(size));
       for (int row = 0; row < size; ++row) keys.push_back("row/" + std::to_string(1'000'000 + row));
-      mcl::LockSet rows(client, std::move(keys));
+      // Callgrind is so slow that a large set would have to extend a shorter lease.
+      mcl::LockSet rows(client, std::move(keys), {.timeout = std::chrono::minutes(10)});
       const std::lock_guard guard(rows);
     };
   };
