@@ -10,7 +10,8 @@ log=build/lint/clang-tidy.log
 
 # Version 22 takes half the time of earlier ones, because it does not search the headers of the system.
 # Nothing is built. The sources are read many at once, because most of the time goes into their headers.
-cmake --preset lint >/dev/null
+# clang-tidy does not follow a link to the compiler, and would miss the configuration file that selects libstdc++.
+cmake --preset lint -DCMAKE_CXX_COMPILER="$(clang++-22 -print-prog-name=clang++)" >/dev/null
 tidy=(-quiet -config "{InheritParentConfig: true, WarningsAsErrors: '-*', Checks: '-bugprone-suspicious-include'}")
 # For the same reason the examples become one source, each in a namespace of its own.
 mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)

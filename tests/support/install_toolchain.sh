@@ -22,6 +22,11 @@ END
 chmod +x "$root/usr/local/bin/g++"
 ln -s g++ "$root/usr/local/bin/c++"
 
+# Debian's clang 22, if it is installed later, uses the same libstdc++.
+mkdir -p "$root/usr/lib/llvm-22/bin"
+headers=$(echo "$root$gcc"/lib/gcc/*/16.*)
+echo "--gcc-install-dir=${headers#"$root"}" >"$root/usr/lib/llvm-22/bin/x86_64-pc-linux-gnu.cfg"
+
 mkdir -p "$root/usr/local/lib/$multiarch"
 ln -s $gcc/lib/lib{stdc++.so.6,gcc_s.so.1} "$root/usr/local/lib/$multiarch"
 echo /usr/local/lib/$multiarch >"$root/etc/ld.so.conf.d/0-gcc-16.conf"  # The first file takes precedence.
