@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/support/need.sh
 
+require_toolchain
 # shellcheck disable=SC2086  # words
 need $build_packages memcached libsqlite3-dev
 cmake -S . -B build/quickstart -G Ninja -DCMAKE_BUILD_TYPE=Release \

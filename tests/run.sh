@@ -166,6 +166,7 @@ if [[ " $* " =~ \ (oldest|newest|packages|debian13|release)\  ]] && ! command -v
   exit 1
 fi
 
+require_toolchain
 packages=$build_packages
 for name in "$@" $beside; do packages+=" $(packages_of "$name")"; done
 # shellcheck disable=SC2046  # words

@@ -386,7 +386,7 @@ class PrometheusObserver : public Observer {
       const prometheus::Labels labels{{"scope", scope},
                                       {"lock", std::string(to_string(event.lock))},
                                       {"mode", std::string(mode)}};
-      // NOLINTNEXTLINE(modernize-make-unique): before clang 16, that can't make an aggregate
+      // NOLINTNEXTLINE(modernize-make-unique): it cannot forward the braced initializers.
       series.reset(new Series{labels,
                               contended_.Add(labels),
                               lost_.Add(labels),

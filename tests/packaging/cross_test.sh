@@ -20,6 +20,7 @@ trap 'rm -rf "$work"' EXIT
 mmdebstrap --quiet --variant=extract --architectures="$architecture" \
   --include=libstdc++-14-dev,libmemcached-dev,libfmt-dev,libssl-dev,libgtest-dev,libcli11-dev,nlohmann-json3-dev \
   "$release" "$work/root" >/dev/null
+ln -s usr/lib "$work/root/lib"  # An installation would create this link.
 
 cat >"$work/toolchain.cmake" <<END
 set(CMAKE_SYSTEM_NAME Linux)

@@ -68,6 +68,7 @@ check_program() {
 test_conan() {
   export CONAN_HOME=$work/conan_home
   quietly conan remote remove '*'
+  echo 'compiler: {gcc: {version: ["16"]}}' >"$CONAN_HOME/settings_user.yml"  # Conan 2.26 does not know it.
   quietly conan profile detect
   printf 'tools.cmake.cmaketoolchain:%s\n' generator=Ninja "extra_variables={'CMAKE_CXX_FLAGS_RELEASE': '-O0'}" \
     >"$CONAN_HOME/global.conf"

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # To be sourced: the Debian packages that our scripts need, and functions that install them.
 # shellcheck disable=SC2034  # for scripts that source this
-# g++ 16 and CMake 4.4 must be installed already, because Debian has older versions.
-build_packages="libc6-dev ninja-build pkg-config libmemcached-dev libfmt-dev libssl-dev"
+build_packages="binutils libc6-dev ninja-build pkg-config libmemcached-dev libfmt-dev libssl-dev"
 quick_packages="memcached libgtest-dev openssl sasl2-bin libsasl2-modules util-linux iproute2"
 # 1.77 or later; Debian 12 has 1.74 by the plain name.
 # shellcheck disable=SC1091  # not a file of ours
@@ -27,6 +26,7 @@ is_there() {
   [[ $(dpkg-query -W -f '${Status}' "$1") != *'ok installed' ]] || return 0
   case $1 in
     pkg-config | memcached | openssl) command -v "$1" ;;
+    binutils) command -v ar ;;
     ninja-build) command -v ninja ;;
     util-linux) command -v unshare ;;
     iproute2) command -v ip ;;
@@ -42,6 +42,17 @@ is_there() {
   esac
 } >/dev/null 2>&1
 PATH=$PATH:/usr/sbin:/sbin  # Debian gives these only to root
+
+# Debian has older versions of both tools, so they cannot be installed like the other packages.
+require_toolchain() {
+  local compiler cmake
+  compiler=$(g++ -dumpversion 2>/dev/null) || true
+  cmake=$(cmake --version 2>/dev/null | grep -om1 '[0-9][0-9.]*') || true
+  printf '%s\n' 16 "$compiler" | sort -CV && printf '%s\n' 4.4 "$cmake" | sort -CV && return
+  echo "g++ 16 and CMake 4.4 must be in PATH, but it has g++ ${compiler:-(none)} and CMake ${cmake:-(none)};" \
+    "see examples/guide/install.md" >&2
+  return 1
+}
 
 may_install() { [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; }
 

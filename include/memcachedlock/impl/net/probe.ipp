@@ -206,8 +206,8 @@ std::optional<ServiceProblem> detect_proxy_from_stats(const ProbeTarget& target,
   if (!statistics) return transient_problem(connection_reset_message);
   if (statistics->empty()) return possible_proxy_problem();
 
-  const bool is_proxy = version.contains("mcrouter") ||
-                        statistics->find("STAT proxy_conn_requests ") != std::string::npos;
+  const bool is_proxy =
+      version.contains("mcrouter") || statistics->contains("STAT proxy_conn_requests ");
   return is_proxy ? std::optional(ServiceProblem{
                         fmt::format("{}; {}", unsuitable_proxy_message, best_effort_advice())})
                   : std::nullopt;
