@@ -44,11 +44,12 @@ check "instructions of with_zlock" "$(instructions with_zlock)" 50000
 check "instructions of with_zlock at its defaults" "$(instructions soft)" 52000
 check "instructions for the log of 16 writers" "$(instructions log)" 50000
 
-# The cost of a key must not grow with the size of its set.
+# The cost of a key must not grow with the size of its set, except that unlock() of more than 256 keys also reads each record.
+declare -A most_instructions=([100]=43000 [1000]=51000)
 for keys in 100 1000; do
   sets=$((count / keys))
   check "system calls per key of a set of $keys" "$(count=$sets system_calls $keys)" 3.2
-  check "instructions per key of a set of $keys" "$(count=$sets instructions $keys)" 43000
+  check "instructions per key of a set of $keys" "$(count=$sets instructions $keys)" "${most_instructions[$keys]}"
 done
 
 # Best-effort mode may cost no more than the default mode. Packets depend on the load, so they have the same limits.
