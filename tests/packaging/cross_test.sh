@@ -21,6 +21,8 @@ mmdebstrap --quiet --variant=extract --architectures="$architecture" \
   --include=libstdc++-14-dev,libmemcached-dev,libfmt-dev,libssl-dev,libgtest-dev,libcli11-dev,nlohmann-json3-dev \
   "$release" "$work/root" >/dev/null
 ln -s usr/lib "$work/root/lib"  # An installation would create this link.
+# Without the library path, the emulated loader may find this machine's 32-bit libraries first.
+export QEMU_SET_ENV=LD_LIBRARY_PATH=/usr/lib/$triplet
 
 cat >"$work/toolchain.cmake" <<END
 set(CMAKE_SYSTEM_NAME Linux)
