@@ -209,6 +209,11 @@ int run_all(const Options& options) {
 }  // namespace
 }  // namespace sim
 
+#ifdef SANITIZED
+// That check moves local variables to a second stack, which a switch between fibers discards.
+extern "C" const char* __asan_default_options() { return "detect_stack_use_after_return=0"; }
+#endif
+
 int main(int argc, char** argv) {
   const auto print_usage = [&] { fmt::print(stderr, sim::usage, argv[0]); };
   if (std::find(argv, argv + argc, std::string_view("--help")) != argv + argc) {
