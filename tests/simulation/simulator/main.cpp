@@ -210,7 +210,8 @@ int run_all(const Options& options) {
 }  // namespace sim
 
 #ifdef SANITIZED
-// That check moves local variables to a second stack, which a switch between fibers discards.
+// To detect a use after return, AddressSanitizer moves local variables to a second stack, which a
+// switch between fibers would discard.
 extern "C" const char* __asan_default_options() { return "detect_stack_use_after_return=0"; }
 #endif
 
