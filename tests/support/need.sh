@@ -49,7 +49,7 @@ require_toolchain() {
   compiler=$(g++ -dumpversion 2>/dev/null) || true
   cmake=$(cmake --version 2>/dev/null | grep -om1 '[0-9][0-9.]*') || true
   printf '%s\n' 16 "$compiler" | sort -CV && printf '%s\n' 4.4 "$cmake" | sort -CV && return
-  echo "g++ 16 and CMake 4.4 must be in PATH, but it has g++ ${compiler:-(none)} and CMake ${cmake:-(none)};" \
+  echo "g++ 16 and CMake 4.4 must be in PATH, but found g++ ${compiler:-(none)} and CMake ${cmake:-(none)};" \
     "see examples/guide/install.md" >&2
   return 1
 }
