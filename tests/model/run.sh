@@ -127,6 +127,14 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect wrong "log: NO_LOOK" -DNO_LOOK -DLIVE -DFAULTS=0 -DLEASE=4 -DGRACE=3
 }
 
+model=retry.pml
+expect right "retry: 2 delayed adds, a late removal"
+expect right "retry: 2 delayed adds, a break" -DBREAKS
+for variant in RESEND KEEP_ENTRY; do
+  expect wrong "retry: $variant" -D$variant
+  expect wrong "retry: $variant, a break" -D$variant -DBREAKS
+done
+
 model=watch.pml
 expect right "watch: 3 writes, 1 unanswered, a flush"
 expect_long right "watch: 3 writes, 2 unanswered, a flush" -DLATE=2

@@ -29,34 +29,6 @@ TEST_F(Rules, ALateRemovalMissesAConfirmedHolderAfterARewrite) {
   EXPECT_FALSE(lock.try_lock());
 }
 
-// Fault: a confirmed entry is removed before its holder gets the response, and a delayed join then
-// stores it again. Promise: a waiter that has watched the first entry cannot remove the holder.
-TEST_F(Rules, AnEntryThatADelayedJoinStoresAgainIsNotUsed) {
-  const std::string end = time_in(3'600);
-  put("mcl2 " + end + " +" + entry("first.1", end));
-  std::string confirmed_id;
-  FaultProxy proxy(server.port());
-  proxy.follow([&](std::string& request) {
-    const std::size_t op = request.find(" =");
-    if (op == std::string::npos || !confirmed_id.empty()) return "";
-    confirmed_id = request.substr(op + 2, request.find(':', op) - op - 2);
-    request.erase(0, request.find("gets "));
-    sim::sleep(500ms);
-    put("mcl2 " + end + " +" + entry(confirmed_id, time_in(0), "400"));
-    return "";
-  });
-  const sim::Process first([&] {
-    sim::await([&] { return sim::waiters(server) == 1; });
-    append(" -first.1");
-  });
-
-  mcl::Lock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 400ms});
-  lock.lock();
-  ASSERT_NE(confirmed_id, "");
-  append(" !" + confirmed_id + ":1");
-  EXPECT_EQ(lock.release(), mcl::Release::released);
-}
-
 // Fault: a silent waiter is granted the lock while its removal is on the way. Promise: it gets a
 // grace of its own.
 TEST_F(Rules, ASilentWaiterThatIsGrantedTheLockKeepsItsGrace) {

@@ -51,6 +51,8 @@ struct Snapshot {
   /// The write may have taken effect unseen, or may still do so. Either the request was retried
   /// after getting no response, or a proxy may have let the read overtake the write.
   bool is_write_in_doubt = false;
+  /// The request was retried, and the `add` of an earlier attempt may still store its record.
+  bool is_add_in_doubt = false;
   /// The expiry time, on the server's clock, of the entry that this request appended or extended.
   std::int64_t end = 0;
   Clock::time_point received_at{};  ///< after the response arrived

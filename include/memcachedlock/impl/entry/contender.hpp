@@ -23,6 +23,9 @@
 
 namespace memcachedlock::detail {
 
+/// How often an attempt sends another `add` because the connection of the last one broke.
+constexpr int max_repeated_adds = 2;
+
 /// Acquires a lock at one server. Used by one thread at a time.
 class Contender {
  public:

@@ -229,11 +229,20 @@ std::optional<JoinDelay> Contender::take_join_delay() {
 AttemptResult Contender::process_response(Response response, GrantKind grant_kind) {
   Server& server = routed_lock().server();
   int add_retries = 0;
+  int repeated_adds = 0;
   int refresh_count = 0;
   Action last_action = Action::nothing;
   for (int tries = 0; tries < max_acquire_or_release_tries; ++tries) {
     if (const auto blocked_by_guard = restart_check_.after_response(response))
       return *blocked_by_guard;
+
+    if (response.snapshot.is_add_in_doubt) {
+      entry_.abandon(response);
+      if (repeated_adds++ == max_repeated_adds)
+        server.sender().throw_disconnected(spec().key.text());
+      response = send_first_request();
+      continue;
+    }
 
     // There is no record. Either the holder deleted it between our write and our read, or the
     // server is out of memory and stores nothing.
@@ -324,15 +333,8 @@ std::optional<Response> Contender::check_for_evictions(const Record& record,
 std::optional<Response> Contender::write_if_lease_not_valid(const Record& record,
                                                             const Entry& our_entry,
                                                             const Snapshot& snapshot) {
-  // Our write may have reached an entry that waiters have since removed, and that a delayed join
-  // has stored again. Another write would repeat a COUNT that they have watched, so keep the
-  // expired lease, which makes the acquire start over (PROTOCOL.md, "Rules of watched leases").
-  const EntryWriter::LastWrite& last_write = entry_.writer().last_write();
-  const bool has_expired = Clock::now() >= last_write.started + entry_.writer().lease();
-  if (our_entry.count < last_write.count && has_expired) return std::nullopt;
-
   const LeaseCheck check = check_lease(record, our_entry,
-                                       {.last_write = last_write,
+                                       {.last_write = entry_.writer().last_write(),
                                         .lease = entry_.writer().lease(),
                                         .has_unacked_write = entry_.writer().unacked_writes() > 0,
                                         .was_unbounded = was_unbounded_in_last_read_});

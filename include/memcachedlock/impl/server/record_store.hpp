@@ -39,9 +39,8 @@ struct RecordWrite {
   /// If not null, the flag is set to true just before the write is sent. If the request then
   /// fails, the caller knows that the server may have stored an entry that must be removed.
   bool* may_be_stored = nullptr;
-  /// Turns a retry of this write into a read. A write that joins the lock's queue needs this. Its
-  /// first attempt may have added an entry that has since been removed, and a retry would add it
-  /// again.
+  /// Turns a retry of this write into a read. A write that creates an acquire's entry needs this,
+  /// because a second copy could store the entry again after its removal.
   bool becomes_read_on_retry = false;
   /// See ItemWrite::follows_read. Requires allows_write_behind_read().
   bool follows_read = false;
@@ -125,7 +124,7 @@ class RecordStore {
     std::span<const RecordWrite> writes;
     ReadKind read_kind;
     std::span<Snapshot> snapshots;
-    bool was_batched = false;  ///< The job was already sent along with those of other threads.
+    bool was_sent = false;  ///< The server may have received the writes, alone or in a batch.
     [[nodiscard]] std::size_t size() const noexcept { return writes.size(); }
     /// The key to mention in error messages.
     [[nodiscard]] const std::string& key() const { return writes.front().key->text(); }
@@ -137,7 +136,7 @@ class RecordStore {
   template <class Send>
   bool run_in_combiner(WriteJob& job, const WaitLimit& limit, const Send& send);
   void send_batch(std::span<WriteJob* const> jobs, std::chrono::milliseconds time_queued);
-  void send_writes(const WriteJob& job, std::chrono::milliseconds limit,
+  void send_writes(WriteJob& job, std::chrono::milliseconds limit,
                    std::chrono::milliseconds time_queued = {});
   Combiner<WriteJob, max_locks_per_request>& combiner() {
     return combiner_.get(options_.connections);

@@ -37,6 +37,15 @@ bool may_have_been_overtaken(const Connection::Write& write, const Snapshot& sna
          snapshot.lock->value.rfind(write.log_ops) == std::string::npos;
 }
 
+/// Whether the `add` of an attempt that got no response may still be executed, given what the retry
+/// has read. An entry in the record proves that a lone `add` was executed. After `append_or_add`,
+/// the entry may have come from the `append`.
+bool may_add_later(const RecordWrite& write, const Snapshot& snapshot) {
+  if (is_for_another_incarnation(write, snapshot.incarnation)) return false;
+  return write.command == Command::append_or_add ||
+         (write.command == Command::add && !snapshot.lock);
+}
+
 }  // namespace
 
 RecordStore::RecordStore(const std::string& name, const ClientOptions& options, ServerPools& pools,
@@ -64,7 +73,8 @@ Snapshot RecordStore::write_and_read(const RecordWrite& write, milliseconds limi
   send_job({std::span(&write, 1), ReadKind::locks_and_metadata, std::span(&snapshot, 1)}, limit);
 
   const bool was_dropped_by_flush = write.command == Command::add && !snapshot.lock &&
-                                    snapshot.was_metadata_requested && !snapshot.metadata;
+                                    !snapshot.is_add_in_doubt && snapshot.was_metadata_requested &&
+                                    !snapshot.metadata;
   if (was_dropped_by_flush && !is_for_another_incarnation(write, snapshot.incarnation))
     wait_for_flush();
   return snapshot;
@@ -119,12 +129,14 @@ bool RecordStore::run_in_combiner(WriteJob& job, const WaitLimit& limit, const S
 void RecordStore::send_combined(WriteJob job) {
   const auto began = Clock::now();
   bool is_batch_sender = false;
+  bool was_sent_alone = false;
   const auto send = [&](std::span<WriteJob* const> jobs) {
     is_batch_sender = true;
+    was_sent_alone = jobs.size() == 1;
     const auto now = Clock::now();
     last_batch_began_at_.store(now, std::memory_order_relaxed);
     const auto time_queued = std::chrono::floor<milliseconds>(now - began);
-    jobs.size() == 1 ? send_writes(job, no_limit, time_queued) : send_batch(jobs, time_queued);
+    was_sent_alone ? send_writes(job, no_limit, time_queued) : send_batch(jobs, time_queued);
   };
 
   const NoCancellation no_cancellation;
@@ -137,7 +149,7 @@ void RecordStore::send_combined(WriteJob job) {
       if (run_in_combiner(job, limit, send)) return;
     } catch (const NodeUnavailable&) {
       // The failed node may store only the key of another job in the batch.
-      if (!job.was_batched) throw;
+      if (was_sent_alone) throw;
       return send_writes(job, no_limit);
     } catch (const Error& error) {
       // Another thread may have tried to send our job in its batch. If that thread got no
@@ -145,9 +157,10 @@ void RecordStore::send_combined(WriteJob job) {
       // rethrow it with our key in the message.
       const bool may_try_again = !is_batch_sender && is_instance_of<NotSent>(error);
       if (!may_try_again) SharedFailure::of(error).throw_error(job.key());
-      job.was_batched = false;
     }
     sender_.throw_if_server_failing(job.key());
+    // A batch has only first attempts, so a retry is sent alone.
+    if (job.was_sent) return send_writes(job, no_limit);
   } while (Clock::now() < limit.end());
   sender_.throw_no_connection(pools_.foreground(), job.key(), options_.operation_timeout);
 }
@@ -155,13 +168,18 @@ void RecordStore::send_combined(WriteJob job) {
 void RecordStore::send_batch(std::span<WriteJob* const> jobs, milliseconds time_queued) {
   std::vector<RecordWrite> batch;
   batch.reserve(jobs.size());
-  for (WriteJob* const job : jobs) {
+  for (const WriteJob* const job : jobs)
     batch.insert(batch.end(), job->writes.begin(), job->writes.end());
-    job->was_batched = true;
-  }
 
   std::vector<Snapshot> snapshots(batch.size());
-  send_writes({batch, ReadKind::locks_and_metadata, snapshots}, no_limit, time_queued);
+  WriteJob combined{batch, ReadKind::locks_and_metadata, snapshots};
+  try {
+    send_writes(combined, no_limit, time_queued);
+  } catch (...) {
+    // The threads may send their jobs again, and must then treat that as a retry.
+    for (WriteJob* const job : jobs) job->was_sent = combined.was_sent;
+    throw;
+  }
 
   auto next_snapshot = snapshots.begin();
   for (const WriteJob* const job : jobs) {
@@ -169,18 +187,17 @@ void RecordStore::send_batch(std::span<WriteJob* const> jobs, milliseconds time_
   }
 }
 
-void RecordStore::send_writes(const WriteJob& job, milliseconds limit, milliseconds time_queued) {
+void RecordStore::send_writes(WriteJob& job, milliseconds limit, milliseconds time_queued) {
   const bool should_read_metadata = job.read_kind == ReadKind::locks_and_metadata;
-  bool was_sent = job.was_batched;  // send_using_pool() calls `request` again when it retries
   Clock::time_point sent_at{};
   const auto request = [&](Connection& connection) {
     sent_at = connection.request_sent_at();
     clock_reader_.read_if_unchecked(connection);
 
-    // On a retry, the server may already have executed the first attempt. A write that joins a
-    // lock's queue is therefore replaced by a read, because its entry may have been added and
-    // removed in the meantime and must not come back (PROTOCOL.md, "Rules of the queue").
-    const bool is_retry = was_sent;
+    // On a retry, the server may have executed the first attempt, or may still do so. A write that
+    // creates an entry is therefore replaced by a read, because an entry that has been removed must
+    // not come back (PROTOCOL.md, "Rules of the record").
+    const bool is_retry = job.was_sent;
     const auto requests = connection.writes(job.size());
     for (std::size_t index = 0; index < job.size(); ++index) {
       const RecordWrite& write = job.writes[index];
@@ -188,15 +205,19 @@ void RecordStore::send_writes(const WriteJob& job, milliseconds limit, milliseco
       job.snapshots[index].end =
           should_only_read ? prepare_write(connection, {.key = write.key}, requests[index])
                            : prepare_write(connection, write, requests[index]);
+      // The response then shows whether the record is still the one that the first attempt sent.
+      if (should_only_read && write.record != nullptr)
+        write.record->encode_into(requests[index].value);
     }
 
-    was_sent = true;
+    job.was_sent = true;
     connection.write_and_read(requests, should_read_metadata ? metadata_key_ : std::string_view(),
                               job.snapshots);
     for (std::size_t index = 0; index < job.size(); ++index) {
       Snapshot& snapshot = job.snapshots[index];
       snapshot.is_write_in_doubt =
           is_retry || (options_.best_effort && may_have_been_overtaken(requests[index], snapshot));
+      snapshot.is_add_in_doubt = is_retry && may_add_later(job.writes[index], snapshot);
     }
   };
   try {

@@ -105,6 +105,11 @@ class RequestSender {
   /// Whether a request that failed after `elapsed` was slow enough that other requests should fail
   /// fast instead of waiting as long.
   [[nodiscard]] bool is_slow_failure(Clock::duration elapsed) const;
+  /// Fails like a request whose retry has lost its connection too.
+  [[noreturn]] void throw_disconnected(std::string_view key) {
+    throw_new_connection_failure(Failure(Failure::Kind::disconnected, connection_closed_message),
+                                 key);
+  }
   /// Returns the error that reports a failed node behind a proxy.
   [[nodiscard]] NodeUnavailable node_error(std::string_view key) const {
     return NodeUnavailable(errors_.unavailable(node_failed_message, key));

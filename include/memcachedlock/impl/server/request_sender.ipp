@@ -2,9 +2,9 @@
 //
 // A connection on which a request fails is closed, because the response may still arrive. Only
 // its TLS session can outlast a timeout (net/kept_sessions.hpp).
-// decide_retry() says whether the request is sent again. A retry is idempotent:
-// an acquire or an extension recognizes its own value, a removal recognizes its own effect, and a
-// request that joins the queue only reads.
+// decide_retry() says whether the request is sent again. A retry is idempotent, because an
+// extension recognizes its own value, a removal recognizes its own effect, and a request that
+// creates an entry only reads.
 #include "request_sender.hpp"
 
 #include <fmt/format.h>
