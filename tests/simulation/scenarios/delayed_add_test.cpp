@@ -101,14 +101,39 @@ TEST_F(DelayedAdd, DoesNotBlockItsOwnAcquireIfItOvertakesTheSecondAdd) {
   EXPECT_TRUE(is_delivered);
 }
 
-TEST_F(DelayedAdd, IsRemovedIfItArrivesAfterTheRelease) {
-  mcl::Lock lock(client, "key");
+TEST_F(DelayedAdd, CausesNoBackgroundRequestsIfTheAcquireSucceeds) {
+  mcl::ZLock<std::range_error> lock(client, "key");
   withhold_next_adds();
-  ASSERT_TRUE(lock.try_lock());
+  lock.lock();
   ASSERT_EQ(lock.release(), mcl::Release::released);
+  ASSERT_TRUE(proxy.struck());
 
-  delete_record_and_deliver();
-  EXPECT_LT(sim::time_of([&] { sim::await([&] { return record().empty(); }); }), 1s);
+  proxy.heal();
+  sim::sleep(5s);
+  EXPECT_FALSE(proxy.requests().contains("memcachedlock:key"));
+}
+
+// The first `add` arrives after the retry's read, and the second one times out.
+TEST_F(DelayedAdd, IsRemovedIfTheAcquireFails) {
+  for (const auto& keys : {std::vector<std::string>{"key"}, hundred_keys()}) {
+    withheld.clear();
+    bool is_delivered = false;
+    proxy.follow([&](std::string& request) {
+      if (!adds(request, keys.back() + " ") || is_delivered) return "";
+      if (withheld.empty()) {
+        withhold_adds(request);
+      } else {
+        is_delivered = true;
+        server.ask(withheld);
+        sim::sleep(2s);
+      }
+      return "";
+    });
+    mcl::LockSet set(client, keys);
+    EXPECT_THROW(set.lock(), mcl::Unavailable);
+    sim::sleep(3s);
+    EXPECT_EQ(server.get("memcachedlock:" + keys.back()), "");
+  }
 }
 
 TEST_F(DelayedAdd, ThatBreaksEveryConnectionMakesTheServerUnavailable) {

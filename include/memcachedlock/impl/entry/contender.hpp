@@ -23,7 +23,7 @@
 
 namespace memcachedlock::detail {
 
-/// How often an attempt sends another `add` because the connection of the last one broke.
+/// The maximum number of times that an attempt repeats an `add` after a broken connection.
 constexpr int max_repeated_adds = 2;
 
 /// Acquires a lock at one server. Used by one thread at a time.

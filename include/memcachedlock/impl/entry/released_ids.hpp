@@ -1,5 +1,5 @@
-// Remembers the acquisition ids of entries that this process is removing in the background. An
-// acquire that finds such an entry may remove it immediately, because its owner has given it up.
+// Remembers the acquisition ids of entries that this process has given up, but that may still be in
+// their records. An acquire that finds such an entry may remove it immediately.
 #pragma once
 
 #include <string_view>
@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 void allocate_released_id_ring();
 
 /// Remembers an id from next_acquisition_id() until 2,048 newer ids have displaced it. Forgetting
-/// an id is harmless, because the background thread still removes the entry. Does not allocate.
+/// an id is harmless, because it only delays the removal of the entry. Does not allocate.
 void note_released(std::string_view acquisition_id) noexcept;
 
 /// Whether this id was recently passed to note_released(). There are no false positives. A forked
