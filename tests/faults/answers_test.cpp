@@ -88,7 +88,10 @@ TEST_F(Answers, AFullOldServersRefusalIsAnError) {
   proxy.follow(refuse_stores);
   EXPECT_THROW((void)lock.extend(), mcl::Error);
   EXPECT_TRUE(lock.owns_lock());
-  EXPECT_THROW((void)mcl::Lock(client, "others").try_lock(), mcl::Error);
+  EXPECT_FALSE(mcl::Lock(client, "others").try_lock());
+  const std::string message =
+      message_of<mcl::Error>([&] { (void)mcl::Lock(client, "free").try_lock(); });
+  EXPECT_TRUE(message.contains("it rejected a command")) << message;
   EXPECT_TRUE(mcl::inspect(client, "key"));
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }

@@ -239,7 +239,7 @@ AttemptResult Contender::process_response(Response response, GrantKind grant_kin
     if (response.snapshot.is_add_in_doubt) {
       entry_.abandon(response);
       if (repeated_adds++ == max_repeated_adds)
-        server.sender().throw_disconnected(spec().key.text());
+        server.sender().throw_last_failure(spec().key.text());
       response = send_first_request();
       continue;
     }

@@ -11,7 +11,8 @@ namespace memcachedlock::detail {
 void allocate_released_id_ring();
 
 /// Remembers an id from next_acquisition_id() until 2,048 newer ids have displaced it. Forgetting
-/// an id is harmless, because it only delays the removal of the entry. Does not allocate.
+/// an id is safe, because the entry is still removed in the background or expires. Does not
+/// allocate.
 void note_released(std::string_view acquisition_id) noexcept;
 
 /// Whether this id was recently passed to note_released(). There are no false positives. A forked

@@ -4,12 +4,14 @@
 #include <atomic>
 #include <chrono>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string_view>
 #include <type_traits>
 
 #include "../connection/password.hpp"
 #include "../connection/request_deadline.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "health.hpp"
 #include "node_failures.hpp"
 #include "request_errors.hpp"
@@ -105,11 +107,9 @@ class RequestSender {
   /// Whether a request that failed after `elapsed` was slow enough that other requests should fail
   /// fast instead of waiting as long.
   [[nodiscard]] bool is_slow_failure(Clock::duration elapsed) const;
-  /// Fails like a request whose retry has lost its connection too.
-  [[noreturn]] void throw_disconnected(std::string_view key) {
-    throw_new_connection_failure(Failure(Failure::Kind::disconnected, connection_closed_message),
-                                 key);
-  }
+  /// Reports the last failure of any request, for a write that keeps failing although its retries,
+  /// which only read, succeed. Requires that a request has failed.
+  [[noreturn]] void throw_last_failure(std::string_view key);
   /// Returns the error that reports a failed node behind a proxy.
   [[nodiscard]] NodeUnavailable node_error(std::string_view key) const {
     return NodeUnavailable(errors_.unavailable(node_failed_message, key));
@@ -132,6 +132,7 @@ class RequestSender {
                                                const ConnectionPool::PooledConnection& pooled,
                                                const RetryState& retry,
                                                Clock::duration elapsed) const;
+  void remember_failure(const Failure& failure);
   [[noreturn]] void throw_new_connection_failure(const Failure& failure, std::string_view key);
   [[noreturn]] void throw_timeout(const Failure& failure, const RetryDecision& decision,
                                   const RetryState& retry);
@@ -148,6 +149,7 @@ class RequestSender {
   const RequestErrors errors_;
   Password password_{options_.sasl_password};
   std::atomic<Clock::time_point> last_connect_timeout_{Clock::time_point::min()};
+  std::shared_ptr<const Failure> last_failure_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

@@ -70,6 +70,7 @@ void RequestSender::send_using_pool(ConnectionPool& pool, std::string_view key, 
       if (!(*pooled)->is_connecting()) failure.phase = Failure::Phase::request;
       if (failure.kind == Failure::Kind::timeout && pooled->keep_session())
         failure.was_session_kept = true;
+      remember_failure(failure);
       prepare_retry(failure, pooled, retry);
       continue;
     }
@@ -204,6 +205,21 @@ void RequestSender::throw_new_connection_failure(const Failure& failure, std::st
     open_breaker(CircuitBreaker::State::refusing, error);
     throw;
   }
+}
+
+void RequestSender::remember_failure(const Failure& failure) {
+  auto copy = std::make_shared<const Failure>(failure);
+  const MutexLock lock(atfork_mutex);
+  last_failure_.swap(copy);  // The old failure must be freed outside this mutex.
+}
+
+void RequestSender::throw_last_failure(std::string_view key) {
+  const auto failure = [this] {
+    const MutexLock lock(atfork_mutex);
+    return last_failure_;
+  }();
+  assert(failure != nullptr);
+  throw_new_connection_failure(*failure, key);
 }
 
 void RequestSender::throw_timeout(const Failure& failure, const RetryDecision& decision,
