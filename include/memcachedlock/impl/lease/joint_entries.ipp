@@ -221,6 +221,8 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
                                     std::move(holder_label), existing_entry.held_entry.home,
                                     {fence, existing_entry.held_entry.until.load()}, lease_length);
   if (!second_grant) {
+    // A background renewal and extend() can both get here, and the loser finds our own entry.
+    if (is_held_at(second_home_server)) return;
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
                                   lock->key.text(), second_home_server.name()),
