@@ -91,7 +91,7 @@ TEST_F(Answers, AFullOldServersRefusalIsAnError) {
   EXPECT_FALSE(mcl::Lock(client, "others").try_lock());
   const std::string message =
       message_of<mcl::Error>([&] { (void)mcl::Lock(client, "free").try_lock(); });
-  EXPECT_TRUE(message.contains("it rejected a command")) << message;
+  EXPECT_TRUE(message.contains("give it more memory")) << message;
   EXPECT_TRUE(mcl::inspect(client, "key"));
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }

@@ -432,6 +432,23 @@ TEST_F(Moving, KeepsALeaseThatHasGrown) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+// Fault: an extension stalls on its way to the key's new server, where a background renewal adds
+// the entry first. Promise: the extension succeeds.
+TEST_F(Moving, ExtendsALockWhoseRenewalReachesTheNewServerFirst) {
+  const std::string moving = moving_key(ab, abc);
+  mcl::Lock lock(mcl::MemcachedClient(ab, {.operation_timeout = 5s}), moving, {.timeout = 3s});
+  lock.lock();
+  ASSERT_EQ(move(ab, abc, {.part = mcl::MoveOptions::Part::begin}), mcl::Moved::begun);
+
+  int reads = 0;
+  c.after_command = [&](std::string_view command, std::string_view item) {
+    if (command == "gets" && item.ends_with(moving) && ++reads == 1) sim::sleep(1500ms);
+  };
+  EXPECT_TRUE(lock.extend());
+  EXPECT_GT(reads, 1);
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
 TEST_F(Moving, LetsTheMarginOfALeaseGrowAtItsNewHome) {
   const std::string moving = moving_key(ab, abc);
   mcl::ZLock<Conflict> lock(mcl::MemcachedClient(ab), moving,
