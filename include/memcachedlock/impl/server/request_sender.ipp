@@ -208,7 +208,8 @@ void RequestSender::throw_new_connection_failure(const Failure& failure, std::st
 }
 
 void RequestSender::remember_failure(const Failure& failure) {
-  auto copy = std::make_shared<const Failure>(failure);
+  // A copied exception shares its text through a reference count that ThreadSanitizer cannot see.
+  auto copy = std::make_shared<const Failure>(failure.kind, failure.what());
   const MutexLock lock(atfork_mutex);
   last_failure_.swap(copy);  // The old failure must be freed outside this mutex.
 }
