@@ -221,7 +221,7 @@ void JointEntries::add_entry_at_server(Server& second_home_server, RenewedEntry&
                                     std::move(holder_label), existing_entry.held_entry.home,
                                     {fence, existing_entry.held_entry.until.load()}, lease_length);
   if (!second_grant) {
-    // A background renewal and extend() can both get here, and the loser finds our own entry.
+    // A background renewal and extend() can race to add this entry, so the holder may be us.
     if (is_held_at(second_home_server)) return;
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
@@ -297,9 +297,9 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
   const bool needs_new_entry = renewal.server_without_entry != nullptr;
   Server& server =
       needs_new_entry ? *renewal.server_without_entry : renewal.entry->held_entry.lock.server();
-  std::atomic<bool>& is_running =
-      needs_new_entry ? is_adding_entry_
-                      : server.state<PerProcess<MetadataRepair>>().get().is_running;
+  std::atomic<bool>& is_running = needs_new_entry
+                                      ? is_adding_entry_
+                                      : server.state<PerProcess<MetadataRepair>>().get().is_running;
   if (!is_running.exchange(true)) {
     bool is_scheduled = false;
     try {
