@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # compare.sh COMMIT [ROUNDS [MILLISECONDS]]: runs this tree's lock_kinds_benchmark with the library of COMMIT
-# (1.8.0 or later) and then with this tree's library, and prints both tables. Compare the ratios to the peer,
+# (2.0.0 or later) and then with this tree's library, and prints both tables. Compare the ratios to the peer,
 # which depend less on the machine's load than throughput does. Needs root and the packages that run.sh installs.
 set -euo pipefail
 commit=${1:?usage: compare.sh COMMIT [ROUNDS [MILLISECONDS]]}
@@ -9,7 +9,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/before"
 git archive "$commit" | tar -x -C "$work/before"
-cp -r tests/benchmarks "$work/before/tests"
+# COMMIT keeps its own CMakeLists.txt, which depends on the rest of its build.
+cp tests/benchmarks/*.[ch]pp "$work/before/tests/benchmarks"
 build() {
   cmake -S "$1" -B "$2" -G Ninja -DCMAKE_BUILD_TYPE=Release -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON \
     -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF -DMEMCACHEDLOCK_BUILD_CLI=OFF >/dev/null
