@@ -1,4 +1,4 @@
-// One client of rolling_upgrade_test.sh. It is compiled against both 1.13.0 and the current code,
+// One client of rolling_upgrade_test.sh. It is compiled against releases from 1.13.0 on,
 // so it may use only their common API. MEMCACHEDLOCK_SERVERS names the servers.
 #include <atomic>
 #include <chrono>

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# rolling_upgrade_test.sh ACTOR COMPILER: checks that clients of 1.13.0 ("old") and of this checkout ("new") can share locks
-# and fence tables. ACTOR is rolling_actor.cpp, built with this checkout. Run it through with_three_servers.sh.
+# rolling_upgrade_test.sh ACTOR COMPILER RELEASE: checks that clients of the commit RELEASE ("old") and of this checkout ("new")
+# can share locks and fence tables. ACTOR is rolling_actor.cpp, built with this checkout. Run it through with_three_servers.sh.
 set -euo pipefail
-release=407c3734
 ln -s "$(realpath "$1")" "$WORK/new"
 compiler=$2
+release=$3
 cd "$(dirname "$0")/../.."
 
 fail() { echo "$*" >&2; exit 1; }
@@ -19,7 +19,7 @@ wait_for() {
 build_old_actor() {
   local flags
   mkdir "$WORK/released"
-  git archive $release include | tar -x -C "$WORK/released"
+  git archive "$release" include | tar -x -C "$WORK/released"
   echo '#include <memcachedlock/implementation.hpp>' >"$WORK/library.cpp"
   read -ra flags < <(pkg-config --cflags --libs libmemcached fmt openssl sqlite3)
   "$compiler" -std=c++20 -O0 -w -pthread -I"$WORK/released/include" "$WORK/library.cpp" \
@@ -122,7 +122,7 @@ check_fence() {
   expect rejected "$second" 1
 }
 
-git cat-file -e $release 2>/dev/null || { echo "skipped: this checkout lacks commit $release"; exit 77; }
+git cat-file -e "$release" 2>/dev/null || { echo "skipped: this checkout lacks commit $release"; exit 77; }
 build_old_actor
 
 for kind in plain multi-key majority; do check_contention $kind; done
