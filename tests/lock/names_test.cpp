@@ -294,20 +294,25 @@ TEST(Names, AKeptSessionDoesNotHideANewAddress) {
     const Certificates certificates;
     certificates.issue("server", "DNS:" + name);
     LocalServer server(certificates.arguments());
-    mcl::ClientOptions options{.tls = certificates.of_client()};
-    const mcl::MemcachedClient client(name + ":" + std::to_string(server.port()), options);
-    const auto inspect = [&] { (void)mcl::inspect(client, "key"); };
-    const auto finds_new_address = [&] {
-      names.lead_to({"127.0.0.1"});
-      until_answered(inspect);
-      server.pause();
-      (void)message_of<mcl::Unavailable>(inspect);
-      names.lead_to({"127.0.0.2"});
-      const std::string error = message_of<mcl::Unavailable>(inspect);
-      server.resume();
-      return error.find("nothing is listening") != std::string::npos;
+    const std::string address = name + ":" + std::to_string(server.port());
+    const auto reaches_new_address = [](const mcl::MemcachedClient& client) {
+      return message_of<mcl::Unavailable>([&] { (void)mcl::inspect(client, "key"); })
+          .contains("nothing is listening");
     };
-    return succeeds_in_five_tries(finds_new_address) ? "" : "the old address is still used";
+
+    const mcl::MemcachedClient client(address, {.tls = certificates.of_client()});
+    until_answered([&] { (void)mcl::inspect(client, "key"); });
+    server.pause();
+    if (reaches_new_address(client)) return "the paused server refuses connections";
+
+    // A slow lookup makes a client use the cached address, so other clients refresh the cache of
+    // the process first. They have short timeouts, because the kept session is ignored after 2 s.
+    names.lead_to({"127.0.0.2"});
+    const mcl::ClientOptions hurried{.connect_timeout = 100ms, .operation_timeout = 100ms};
+    if (!eventually([&] { return reaches_new_address(mcl::MemcachedClient(address, hurried)); }))
+      return "a new client does not find the new address";
+
+    return reaches_new_address(client) ? "" : "the old address is still used";
   });
 }
 
