@@ -22,7 +22,7 @@ build_old_actor() {
   git archive "$release" include | tar -x -C "$WORK/released"
   echo '#include <memcachedlock/implementation.hpp>' >"$WORK/library.cpp"
   read -ra flags < <(pkg-config --cflags --libs libmemcached fmt openssl sqlite3)
-  "$compiler" -std=c++20 -O0 -w -pthread -I"$WORK/released/include" "$WORK/library.cpp" \
+  "$compiler" -std=c++23 -O0 -w -pthread -I"$WORK/released/include" "$WORK/library.cpp" \
     tests/compatibility/rolling_actor.cpp "${flags[@]}" -ldl -o "$WORK/old"
 }
 
