@@ -295,7 +295,7 @@ TEST(Names, AKeptSessionDoesNotHideANewAddress) {
     certificates.issue("server", "DNS:" + name);
     LocalServer server(certificates.arguments());
     const std::string address = name + ":" + std::to_string(server.port());
-    const auto reaches_new_address = [](const mcl::MemcachedClient& client) {
+    const auto finds_closed_port = [](const mcl::MemcachedClient& client) {
       return message_of<mcl::Unavailable>([&] { (void)mcl::inspect(client, "key"); })
           .contains("nothing is listening");
     };
@@ -303,16 +303,16 @@ TEST(Names, AKeptSessionDoesNotHideANewAddress) {
     const mcl::MemcachedClient client(address, {.tls = certificates.of_client()});
     until_answered([&] { (void)mcl::inspect(client, "key"); });
     server.pause();
-    if (reaches_new_address(client)) return "the paused server refuses connections";
+    if (finds_closed_port(client)) return "the paused server refuses connections";
 
     // A slow lookup makes a client use the cached address, so other clients refresh the cache of
     // the process first. They have short timeouts, because the kept session is ignored after 2 s.
     names.lead_to({"127.0.0.2"});
     const mcl::ClientOptions hurried{.connect_timeout = 100ms, .operation_timeout = 100ms};
-    if (!eventually([&] { return reaches_new_address(mcl::MemcachedClient(address, hurried)); }))
+    if (!eventually([&] { return finds_closed_port(mcl::MemcachedClient(address, hurried)); }))
       return "a new client does not find the new address";
 
-    return reaches_new_address(client) ? "" : "the old address is still used";
+    return finds_closed_port(client) ? "" : "the old address is still used";
   });
 }
 
