@@ -26,6 +26,9 @@ struct Host {
 };
 /// The host of the calling thread.
 [[nodiscard]] Host& this_host();
+/// Sets the host's wall clock forward, or back if `step` is negative. As on Linux, this also moves
+/// the end of each wait whose deadline was given by that clock.
+void step_wall_clock(Host& host, Time step);
 
 struct ProcessState;
 

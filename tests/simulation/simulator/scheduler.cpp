@@ -97,9 +97,18 @@ void pass_timeouts_to(Thread& thread) {
 void end_wait(Thread& thread, bool has_timed_out) {
   std::erase_if(waits, [&](const Wait& wait) { return wait.thread == &thread; });
   ++thread.ended_waits;
+  thread.deadline = never;
   thread.has_timed_out = has_timed_out;
   pass_timeouts_to(thread);
   ready.push_back(&thread);
+}
+
+void set_deadline(Thread& thread, Time deadline) {
+  thread.deadline = deadline;
+  if (deadline == never) return;
+  at(deadline, [&thread, deadline, earlier_waits = thread.ended_waits] {
+    if (thread.ended_waits == earlier_waits && thread.deadline == deadline) end_wait(thread, true);
+  });
 }
 
 void thread_main() noexcept {
@@ -212,6 +221,17 @@ Time deadline_after(Time length) {
   return true_time + this_host().clock.true_length(std::max(length, Time(0))) + slack;
 }
 
+void step_wall_clock(Host& host, Time step) {
+  note("the wall clock of {} is stepped by {:.6f} s", host.name, in_seconds(step));
+  host.clock.wall += step;
+  for (Thread& thread : threads) {
+    const bool waits_by_wall_clock =
+        thread.timebase == Timebase::wall_clock && thread.deadline != never;
+    if (&thread.process.host == &host && waits_by_wall_clock)
+      set_deadline(thread, thread.deadline - step);
+  }
+}
+
 void step() {
   if (running == nullptr) return;
   if (!is_schedule_fixed()) true_time += cost_of_a_step;
@@ -234,15 +254,12 @@ void stall_at_step(int step, Time length) {
   running->stall_length = length;
 }
 
-bool wait(std::span<const void* const> addresses, Time deadline) {
+bool wait(std::span<const void* const> addresses, Time deadline, Timebase timebase) {
   Thread& self = *running;
   for (const void* const address : addresses) waits.push_back({address, &self});
   self.steps_awake = 0;
-  if (deadline != never) {
-    at(deadline, [&self, earlier_waits = self.ended_waits] {
-      if (self.ended_waits == earlier_waits) end_wait(self, true);
-    });
-  }
+  self.timebase = timebase;
+  set_deadline(self, deadline);
   reschedule();
   return !self.has_timed_out;
 }

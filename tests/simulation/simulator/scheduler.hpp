@@ -53,6 +53,10 @@ struct SocketTimeout {
   friend auto operator<=>(const SocketTimeout&, const SocketTimeout&) = default;
 };
 
+/// The clock by which a deadline was given. A step of the wall clock moves the deadlines given by
+/// it.
+enum class Timebase { monotonic, wall_clock };
+
 struct Thread {
   ProcessState& process;
   const std::size_t number;
@@ -64,6 +68,8 @@ struct Thread {
   std::map<unsigned, void*> specific = {};  // by pthread_setspecific()
 
   std::uint64_t ended_waits = 0;  // tells the timer of an earlier wait that it is stale
+  Time deadline = never;          // of the current wait
+  Timebase timebase = Timebase::monotonic;
   bool has_timed_out = false;
   std::uint64_t steps_awake = 0;
   int steps_to_stall = 0;  // see stall_at_step()
@@ -99,9 +105,11 @@ void at(Time time, std::function<void()> timer);
 /// A point at which the running thread may be preempted or stalled.
 void step();
 /// Blocks the running thread until one of the addresses is woken. Returns false at the deadline.
-bool wait(std::span<const void* const> addresses, Time deadline);
-inline bool wait(const void* address, Time deadline = never) {
-  return wait({&address, 1}, deadline);
+bool wait(std::span<const void* const> addresses, Time deadline,
+          Timebase timebase = Timebase::monotonic);
+inline bool wait(const void* address, Time deadline = never,
+                 Timebase timebase = Timebase::monotonic) {
+  return wait({&address, 1}, deadline, timebase);
 }
 void wake_all(const void* address);
 void wake_one(const void* address);

@@ -28,8 +28,7 @@ void strike_process(World& world, Blow blow, const sim::Process& process, Time l
     }
     process.kill();
   } else if (blow == Blow::set_wall_clock) {
-    sim::note("the wall clock of {} is set", process.host().name);
-    process.host().clock.wall = world.plan.draw_clock_skew();
+    sim::step_wall_clock(process.host(), world.plan.draw_clock_skew() - process.host().clock.wall);
   } else {
     process.pause(length);
   }
