@@ -8,7 +8,9 @@ namespace {
 /// The parameter says by how much the wall clock of the client's host is set.
 class WallClock : public testing::TestWithParam<std::chrono::hours> {
  protected:
-  static void set(sim::Time ahead) { sim::this_host().clock.wall = ahead; }
+  static void set(sim::Time ahead) {
+    sim::step_wall_clock(sim::this_host(), ahead - sim::this_host().clock.wall);
+  }
 
   sim::Server server;
   const mcl::MemcachedClient client{server.address()};
@@ -56,6 +58,57 @@ TEST_P(WallClock, OfAHolderIsNotBelieved) {
     ASSERT_TRUE(status && status->held_for);
     EXPECT_TRUE(sim::is_within(*status->held_for, 57s, 63s));
   }).join();
+}
+
+TEST_P(WallClock, DoesNotDelayRenewals) {
+  mcl::Lock lock(client, "key", {.timeout = 4s});
+  lock.lock();
+  sim::sleep(500ms);
+  set(GetParam());
+  sim::sleep(1min);
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
+TEST_P(WallClock, DoesNotMoveTheReportOfALoss) {
+  mcl::Lock lock(client, "key", {.timeout = 4s, .renew = false});
+  lock.lock();
+  const std::stop_token lost = lock.lost();
+  sim::sleep(500ms);
+  set(GetParam());
+  const sim::Time waited = sim::time_of([&] { sim::await([&] { return lost.stop_requested(); }); });
+  EXPECT_TRUE(sim::is_within(waited, 3s, 3'500ms));
+}
+
+TEST_P(WallClock, DoesNotMoveTheTimeoutOfAWaitingThread) {
+  mcl::Lock holder(client, "key");
+  holder.lock();
+  const std::jthread waiter([&] {
+    const auto wait = [&] { EXPECT_FALSE(mcl::Lock(client, "key").try_lock_for(2s)); };
+    EXPECT_TRUE(sim::is_within(sim::time_of(wait), 2s, 2'010ms));
+  });
+  sim::sleep(500ms);
+  set(GetParam());
+}
+
+TEST_P(WallClock, DoesNotMoveTheEndOfAWorkersPause) {
+  int runs = 0;
+  const mcl::LockedWorker worker(client, "key", [&](const std::stop_token& /*stop*/) { ++runs; },
+                                 {.pause = 2s});
+  sim::await([&] { return runs == 1; });
+  sim::sleep(500ms);
+  set(GetParam());
+  const sim::Time waited = sim::time_of([&] { sim::await([&] { return runs == 2; }); });
+  EXPECT_TRUE(sim::is_within(waited, 1'450ms, 1'550ms));
+}
+
+TEST_P(WallClock, DoesNotProlongAnOutage) {
+  mcl::Lock lock(client, "key", {.restart_guard = mcl::RestartGuard::off});
+  server.stop();
+  EXPECT_THROW((void)lock.try_lock(), mcl::Unavailable);
+  set(GetParam());
+  server.start();
+  sim::sleep(200ms);
+  EXPECT_TRUE(lock.try_lock());
 }
 
 INSTANTIATE_TEST_SUITE_P(, WallClock, testing::Values(24h, -24h), [](const auto& setting) {

@@ -7,7 +7,6 @@
 
 #include <atomic>
 #include <chrono>
-#include <condition_variable>
 #include <cstdint>
 #include <map>
 #include <mutex>
@@ -17,6 +16,7 @@
 #include <string>
 #include <thread>
 
+#include "memcachedlock/detail/interruptible_sleep.hpp"
 #include "memcachedlock/detail/thread_name.hpp"
 
 namespace memcachedlock::detail {
@@ -170,17 +170,14 @@ class CancelOnStop {
       std::stop_source either_stop;
       const std::stop_callback on_caller_stop(stop, [&] { either_stop.request_stop(); });
       const std::stop_callback on_destruction(destructor_stop, [&] { either_stop.request_stop(); });
-      std::mutex mutex;
-      std::unique_lock lock(mutex);
-      std::condition_variable_any never_notified;
-      const auto always_false = [] { return false; };
-      never_notified.wait(lock, either_stop.get_token(), always_false);
+      while (!either_stop.stop_requested())
+        interruptible_sleep(either_stop.get_token(), std::chrono::hours(1));
       while (!destructor_stop.stop_requested()) {
         try {
           connection.cancel_query();
         } catch (const std::exception&) {  // retried in the next iteration
         }
-        never_notified.wait_for(lock, destructor_stop, std::chrono::milliseconds(50), always_false);
+        interruptible_sleep(destructor_stop, std::chrono::milliseconds(50));
       }
     });
   }

@@ -6,13 +6,13 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <condition_variable>
 #include <utility>
 
 #include "../cluster/cluster.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
 #include "cluster_view.hpp"
+#include "memcachedlock/detail/interruptible_sleep.hpp"
 #include "memcachedlock/error.hpp"
 #include "move_state.hpp"
 #include "move_steps.hpp"
@@ -114,16 +114,11 @@ class MoveCoordinator {
     duration = std::max(duration, min_wait);
     // Add 1% to allow for clock drift.
     const auto deadline = Clock::now() + duration + duration / 100;
-    std::condition_variable_any never_notified;
-    detail::Mutex mutex;
     for (auto now = Clock::now(); now < deadline; now = Clock::now()) {
       detail::throw_if_stopped(options_.stop);
       report_progress(MoveProgress::Step::wait, std::chrono::ceil<milliseconds>(deadline - now));
-      const detail::MutexLock lock(mutex);
-      never_notified.wait_until(
-          mutex, options_.stop,
-          std::min<Clock::time_point>(deadline, now + std::chrono::seconds(1)),
-          [] { return false; });
+      detail::interruptible_sleep(
+          options_.stop, std::min<Clock::duration>(deadline - Clock::now(), detail::max_sleep));
     }
   }
 

@@ -6,7 +6,6 @@
 #pragma once
 
 #include <chrono>
-#include <condition_variable>
 #include <list>
 #include <memory>
 #include <optional>
@@ -14,6 +13,7 @@
 #include <vector>
 
 #include "../net/handshake_throttle.hpp"
+#include "../platform/condition_variable.hpp"
 #include "../platform/mutex.hpp"
 #include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
@@ -87,7 +87,7 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   };
   /// A thread that waits for a connection.
   struct Waiter {
-    std::condition_variable_any wakeup;
+    ConditionVariable wakeup;
     std::unique_ptr<Connection> connection;  // set by check_in() to end the wait
   };
 

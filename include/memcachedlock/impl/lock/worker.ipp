@@ -4,7 +4,6 @@
 #include <unistd.h>
 
 #include <atomic>
-#include <condition_variable>
 #include <cstdint>
 #include <cstdlib>
 #include <exception>
@@ -20,6 +19,7 @@
 #include "check_options.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
+#include "memcachedlock/detail/interruptible_sleep.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/detail/thread_name.hpp"
 #include "memcachedlock/error.hpp"
@@ -219,9 +219,7 @@ class LockedWorker::State {
         report_failure(error.what());
       }
       exit_if_forked();
-      std::unique_lock guard(mutex_);
-      pause_condition_.wait_for(guard, worker_stop_token, pause_between_runs_,
-                                [] { return false; });
+      detail::interruptible_sleep(worker_stop_token, pause_between_runs_);
     }
   }
 
@@ -287,9 +285,6 @@ class LockedWorker::State {
   /// Asks the worker function to stop once the remaining lease time falls to WorkerOptions::margin.
   void stop_function_before_expiry(const Lease& lease, const Leadership& leadership,
                                    const std::stop_token& watcher_stop_token) {
-    std::mutex mutex;
-    std::condition_variable_any sleep_condition;
-    std::unique_lock guard(mutex);
     while (!watcher_stop_token.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
       if (time_left <= stop_margin_) {
@@ -304,8 +299,7 @@ class LockedWorker::State {
         record_failure_in_status(reason);
         return request_function_stop(leadership, reason);
       }
-      sleep_condition.wait_for(guard, watcher_stop_token, time_left - stop_margin_,
-                               [] { return false; });
+      detail::interruptible_sleep(watcher_stop_token, time_left - stop_margin_);
     }
   }
 
@@ -331,7 +325,6 @@ class LockedWorker::State {
   const milliseconds pause_between_runs_;
   const unsigned process_generation_ = detail::process_generation();
   mutable std::mutex mutex_;
-  std::condition_variable_any pause_condition_;
   // `mutex_` guards the members from `lease_` through `failure_count_`.
   Lease lease_;
   std::optional<std::chrono::system_clock::time_point> leading_since_;

@@ -58,6 +58,8 @@ class MCL_ATTRIBUTE(capability("mutex")) Mutex {
     if (is_locked && is_order_checked()) ++held_count_by_rank_[rank_];
     return is_locked;
   }
+  /// For ConditionVariable.
+  std::mutex::native_handle_type native_handle() { return mutex_.native_handle(); }
   /// Tells clang's thread-safety analysis that the caller holds this mutex. The run-time check only
   /// verifies that the thread holds some mutex of the same rank.
   void assert_held() const MCL_ATTRIBUTE(assert_capability()) {

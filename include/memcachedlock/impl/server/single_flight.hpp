@@ -2,7 +2,6 @@
 #pragma once
 
 #include <chrono>
-#include <condition_variable>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -10,6 +9,7 @@
 #include <thread>
 
 #include "../base/failure.hpp"
+#include "../platform/condition_variable.hpp"
 #include "../platform/mutex.hpp"
 #include "memcachedlock/client_options.hpp"
 
@@ -51,7 +51,7 @@ class SingleFlight {
   // which may block indefinitely.
   const std::chrono::milliseconds max_wait_for_other_thread_;
   Mutex mutex_;
-  std::condition_variable_any call_ended_;
+  ConditionVariable call_ended_;
   std::shared_ptr<Call> current_call_ MCL_GUARDED_BY(mutex_);
 };
 

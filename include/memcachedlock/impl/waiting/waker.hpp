@@ -1,12 +1,12 @@
 // Blocks a thread that is waiting for a lock until it is woken or times out.
 #pragma once
 
-#include <condition_variable>
-#include <mutex>
 #include <thread>
 
 #include "../net/notification_socket.hpp"
 #include "../platform/clock.hpp"
+#include "../platform/condition_variable.hpp"
+#include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
@@ -31,8 +31,8 @@ class ThreadWaker : private NotificationSocket::Reader {
              Clock::duration clock_check_interval);
 
   const unsigned process_generation_ = process_generation();
-  std::mutex mutex_;
-  std::condition_variable state_changed_;
+  Mutex mutex_;
+  ConditionVariable state_changed_;
   bool has_pending_wake_ = false;
   bool is_socket_reader_ = false;
   // The socket that the thread `reader_thread_` is currently blocked on.

@@ -1,12 +1,13 @@
 #include "waker.hpp"
 
 #include <algorithm>
+#include <mutex>
 
 namespace memcachedlock::detail {
 
 void ThreadWaker::wake() {
   if (process_generation_ != process_generation()) return;
-  const std::lock_guard lock(mutex_);
+  const MutexLock lock(mutex_);
   has_pending_wake_ = true;
   // Interrupt the socket read, unless the caller is the reading thread itself, delivering a
   // notification that it has just received.
@@ -16,7 +17,7 @@ void ThreadWaker::wake() {
 }
 
 void ThreadWaker::take_over() noexcept {
-  const std::lock_guard lock(mutex_);
+  const MutexLock lock(mutex_);
   is_socket_reader_ = true;
   state_changed_.notify_one();
 }
@@ -38,7 +39,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)
         : socket_(notification_socket), waker_(waker) {
       {
-        const std::lock_guard lock(waker.mutex_);
+        const MutexLock lock(waker.mutex_);
         waker.is_socket_reader_ = false;
       }
       if (notification_socket.add_reader(waker)) waker.take_over();
@@ -64,10 +65,11 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
     return;
   }
   std::unique_lock lock(mutex_);
+  mutex_.assert_held();
   for (auto now = Clock::now(); !has_pending_wake_ && now < until; now = Clock::now()) {
     const auto pause = std::min(until - now, clock_check_interval);
     if (notification_socket == nullptr || !is_socket_reader_ || !notification_socket->is_open()) {
-      state_changed_.wait_for(lock, pause);
+      state_changed_.wait_until(mutex_, now + pause);
       continue;
     }
     socket_being_read_ = notification_socket;

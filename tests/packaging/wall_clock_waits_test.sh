@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# wall_clock_waits_test.sh INCLUDE BINARY...: checks that no timed wait depends on the wall clock.
+set -euo pipefail
+include=$1
+shift
+
+status=0
+functions='pthread_[a-z_]*timed[a-z_]*|(sem|cnd|mtx|mq)_timed[a-z]+|.*_M_futex_wait_until'
+for binary in "$@"; do
+  imported=$(nm --undefined-only --demangle --just-symbols "$binary")
+  if grep -E "^($functions)(\$|[@(])" <<<"$imported"; then
+    echo "$binary waits by the wall clock; use ConditionVariable or interruptible_sleep()"
+    status=1
+  fi
+done
+
+# The application compiles the templates in the public headers, so no binary of ours shows their waits.
+if grep -rnE --exclude-dir=impl '^[^/]*((\.|->)wait_(for|until)\(|std::[a-z_]*timed_mutex)' "$include"; then
+  echo "a public header may wait by the wall clock; use interruptible_sleep()"
+  status=1
+fi
+exit $status
