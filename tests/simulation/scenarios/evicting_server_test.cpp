@@ -185,12 +185,12 @@ class EvictionCheck : public testing::Test {
     action();
     return checks_during(server, action);
   }
-  /// Returns an action in which each of 8 threads locks the key `key_of(thread)` 10 times.
+  /// Returns an action in which each thread locks the key `key_of(thread)` 10 times.
   template <class KeyOf>
-  auto in_threads(KeyOf key_of) {
-    return [this, key_of] {
+  auto in_threads(int count, KeyOf key_of) {
+    return [this, count, key_of] {
       std::deque<std::jthread> threads;
-      for (int thread = 0; thread < 8; ++thread) {
+      for (int thread = 0; thread < count; ++thread) {
         threads.emplace_back([this, own_key = key_of(thread)] {
           for (int call = 0; call < 10; ++call)
             mcl::with_lock(client, own_key, [] { sim::sleep(1ms); })();
@@ -209,13 +209,33 @@ TEST_F(EvictionCheck, TakesOneRequestPerLockOrSet) {
   EXPECT_EQ(checks_of([&] { const std::lock_guard held(set); }), 1);
 }
 
-TEST_F(EvictionCheck, IsSharedByConcurrentThreads) {
+TEST_F(EvictionCheck, IsSharedByThreadsThatWaitForAConnection) {
   server.host().lag = 10ms;
-  EXPECT_LT(checks_of(in_threads([](int thread) { return std::to_string(thread); })), 40);
+  EXPECT_LT(checks_of(in_threads(100, [](int thread) { return std::to_string(thread); })), 500);
+}
+
+TEST_F(EvictionCheck, DelaysNoOtherThreadIfItsResponseIsLate) {
+  (void)checks_of(mcl::with_lock(client, "key", do_nothing));
+  server.delay_after("stats", 200ms);
+  const std::jthread delayed(
+      [&] { EXPECT_GE(sim::time_of(mcl::with_lock(client, "delayed", do_nothing)), 200ms); });
+  sim::sleep(10ms);
+  EXPECT_TRUE(sim::is_within(sim::time_of(mcl::with_lock(client, "key", do_nothing)), 0ms, 10ms));
+}
+
+TEST_F(EvictionCheck, DoesNotRenewTheKeysOfALargeSetOneByOne) {
+  std::vector<std::string> keys;
+  for (int index = 0; index < 1'000; ++index) keys.push_back(std::to_string(index));
+  const mcl::MemcachedClient binary(server.address(), {.protocol = mcl::Protocol::binary});
+  const mcl::LockOptions options{.timeout = 3'900ms};
+  mcl::with_lock(binary, "first", do_nothing, options)();
+  server.host().lag = 60ms;
+  mcl::LockSet set(binary, keys, options);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(set.try_lock_for(10s)); }), 0s, 5s));
 }
 
 TEST_F(EvictionCheck, IsNotRepeatedAfterAHandoffBetweenThreads) {
-  EXPECT_LT(checks_of(in_threads([](int /*thread*/) { return std::string("key"); })), 20);
+  EXPECT_LT(checks_of(in_threads(8, [](int /*thread*/) { return std::string("key"); })), 20);
 }
 
 TEST_F(EvictionCheck, IsMadeOncePerEnclosingFailOpenLease) {
