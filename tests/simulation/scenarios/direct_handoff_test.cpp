@@ -42,12 +42,16 @@ struct Turn final : mcl::Observer {
     if (event.kind == mcl::EventKind::released) token_at_release = event.token;
     was_lost = was_lost || event.kind == mcl::EventKind::lost;
   }
+  void on_grant(std::string_view /*server*/, mcl::GrantKind kind) override {
+    grants.push_back(kind);
+  }
 
   sim::Time start = sim::never;
   sim::Time end = sim::never;
   std::optional<mcl::FencingToken> token;
   mcl::FencingToken token_at_release;
   bool was_lost = false;
+  std::vector<mcl::GrantKind> grants;
 };
 
 class DirectHandoff : public testing::Test {
@@ -122,6 +126,14 @@ TEST_F(DirectHandoff, PassesAKeyAlongAQueueWithoutTokens) {
     EXPECT_FALSE(first.was_lost || second.was_lost || third.was_lost);
     EXPECT_EQ(server.get("memcachedlock:key"), "");
   }
+}
+
+TEST_F(DirectHandoff, ThatIsDeclinedAfterALongWaitStillCountsAsANotification) {
+  add(zlocked(), 300ms);
+  const Turn& second = add(zlocked(), 300ms);
+  const Turn& third = add(zlocked(), 1ms);
+  EXPECT_FALSE(is_direct(second, third));
+  EXPECT_EQ(third.grants, std::vector{mcl::GrantKind::notified});
 }
 
 TEST_F(DirectHandoff, NeedsAnUnexposedLeaseOnBothSides) {
