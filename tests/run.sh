@@ -14,7 +14,7 @@ source tests/support/need.sh
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
 sleeping_stages="debian13 workloads behavior interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
-computing_stages="newest packages models lint"
+computing_stages="newest packages models warnings lint"
 ci_stages="quick more workloads behavior interposed compatibility manual cost sanitizers"
 
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
@@ -104,6 +104,7 @@ stage_asan() {
 }
 stage_oldest() { tests/packaging/oldest_test.sh; }
 stage_debian13() { tests/packaging/debian_13_test.sh; }
+stage_warnings() { build install all; }
 stage_lint() { tests/lint/run.sh; }
 stage_models() { tests/model/run.sh --short; }
 stage_newest() { tests/packaging/newest_test.sh; }
@@ -122,6 +123,7 @@ packages_of() {
   case $1 in
     quick) echo $quick_packages ${CI:+$optional_packages} ;;
     more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish nutcracker ;;
+    warnings) echo libcli11-dev nlohmann-json3-dev ;;
     models) echo spin ;;
     newest) echo memcached ;;
     packages) echo memcached curl git zip unzip ;;
@@ -151,7 +153,7 @@ run() {
 beside=
 case $* in
   "") set -- quick ;;
-  --ci) beside="prebuild_sanitizers lint"; set -- $ci_stages ;;
+  --ci) beside="prebuild_sanitizers warnings lint"; set -- $ci_stages ;;
   --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,8s/^# //p' tests/run.sh; exit ;;

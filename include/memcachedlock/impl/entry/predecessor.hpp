@@ -17,9 +17,9 @@ namespace memcachedlock::detail {
 /// one thread at a time.
 class Predecessor {
  public:
-  /// Follows the entry ahead of `our_entry`, which must be a waiter in `record`. `wake` and
+  /// Follows `ahead`, which is the entry directly before `our_entry`. `wake` and
   /// `wants_hint` are as for a PendingGrant.
-  void follow(const Record& record, const Entry& our_entry, const Notifier& notifier,
+  void follow(const Entry& ahead, const Entry& our_entry, const Notifier& notifier,
               const std::function<void()>& wake, bool wants_hint);
   /// Ignores any later message.
   void forget() noexcept {

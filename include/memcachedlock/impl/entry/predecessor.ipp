@@ -1,16 +1,11 @@
 #include "predecessor.hpp"
 
-#include <cassert>
-#include <iterator>
-
 #include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 
-void Predecessor::follow(const Record& record, const Entry& our_entry, const Notifier& notifier,
+void Predecessor::follow(const Entry& ahead, const Entry& our_entry, const Notifier& notifier,
                          const std::function<void()>& wake, bool wants_hint) {
-  assert(&our_entry != record.entries.data());
-  const Entry& ahead = *std::prev(&our_entry);
   if (ahead.acquisition_id == id_) return;
   forget();
   if (!notifier.is_on() || ahead.capacity != exclusive ||

@@ -63,11 +63,13 @@ void QueueWait::note_poll(const Record& record, const Entry& our_entry, const Re
   }
 
   auto min_grace = confirmation_grace;
-  for (const Entry& ahead : std::span(record.entries.data(), &our_entry))
+  const std::span entries_ahead(record.entries.data(), &our_entry);
+  for (const Entry& ahead : entries_ahead)
     min_grace = std::min(min_grace, grant_confirmation_timeout(ahead));
   last_poll_.active_until = last_write.started + min_grace;
   if (pending_grant_ && (wants_hint() || lock_->accepts_direct_handoff()))
-    predecessor_.follow(record, our_entry, lock_.server().notifier(), wake_, wants_hint());
+    predecessor_.follow(entries_ahead.back(), our_entry, lock_.server().notifier(), wake_,
+                        wants_hint());
 
   const std::optional<VersionedMetadata>& metadata = response.snapshot.metadata;
   if (response.snapshot.was_metadata_requested && !metadata_) {
