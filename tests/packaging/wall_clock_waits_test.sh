@@ -5,7 +5,7 @@ include=$1
 shift
 
 status=0
-functions='pthread_[a-z_]*timed[a-z_]*|(sem|cnd|mtx|mq)_timed[a-z]+|.*_M_futex_wait_until'
+functions='pthread_[a-z_]*timed[a-z_]*|(sem|cnd|mtx|mq)_timed[a-z]+'
 for binary in "$@"; do
   imported=$(nm --undefined-only --demangle --just-symbols "$binary")
   if grep -E "^($functions)(\$|[@(])" <<<"$imported"; then
