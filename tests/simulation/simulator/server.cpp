@@ -98,6 +98,7 @@ void Server::serve(TcpSocket& connection) {
     wake_all(this);
     const std::string answer = respond_instead ? respond_instead(input) : execute(session, input);
     if (answer.empty()) continue;
+    before_response();
     if (!lets_pass(*connection.remote_host())) return;
     connection.write(answer);
   }
@@ -115,7 +116,12 @@ std::string Server::execute(memcachedlock::model::Session& session, std::string&
       sleep(between(faults.shortest, faults.longest));
     }
   }
-  return session.take_output();
+  std::string output = session.take_output();
+  if (options_.reports_flush_disabled) {
+    const std::size_t settings = output.find("STAT evictions o");  // "on" or "off"
+    if (settings != std::string::npos) output.insert(settings, "STAT flush_enabled no\r\n");
+  }
+  return output;
 }
 
 void Server::backdate_first_metadata(const std::string& item) {

@@ -30,6 +30,8 @@ struct ServerOptions {
   /// Otherwise its first metadata is backdated, so that the restart pause is already over.
   bool is_unused = is_new;
   bool allows_evictions = false;  ///< It runs without -M.
+  /// `stats settings` reports -F, in the text protocol only. A scenario can still flush the server.
+  bool reports_flush_disabled = false;
 };
 
 /// Starts in the constructor. It speaks the text and the binary protocol.
@@ -60,6 +62,8 @@ class Server {
   /// Is called in the same thread before each request and before each answer. If it returns false,
   /// the connection is closed instead.
   std::function<bool(const Host& client)> lets_pass = [](const Host&) { return true; };
+  /// Is called in the same thread before each response, so a sleep() there makes the response late.
+  std::function<void()> before_response = [] {};
   /// If set, receives the unprocessed input of a connection in place of memcached, as a proxy does.
   /// It removes the complete commands from the input, and returns their responses.
   std::function<std::string(std::string& input)> respond_instead;
