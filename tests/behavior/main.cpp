@@ -1,10 +1,10 @@
 // Measures the behavior table. run.sh compares the result with the files in expected/.
 #include <fmt/format.h>
-#include <fnmatch.h>
 
 #include <cstdlib>
 
 #include "measure.hpp"
+#include "pattern.hpp"
 #include "rules.hpp"
 #include "table.hpp"
 
@@ -27,11 +27,7 @@ int write(std::uint64_t seed, const std::string& directory, const std::string& e
 }
 
 int show(std::uint64_t seed, const std::string& pattern, bool traces) {
-  std::vector<Row> rows = list_rows();
-  std::erase_if(rows, [&](const Row& row) {
-    return fnmatch(pattern.c_str(), row.name().c_str(), FNM_EXTMATCH) != 0;
-  });
-  if (rows.empty()) throw std::runtime_error("no row matches \"" + pattern + "\"");
+  std::vector<Row> rows = matching(list_rows(), pattern);
   measure(rows, seed, traces);
   for (const Row& row : rows) fmt::print("{:16} {}", row.kind->name, to_text(row));
   return 0;

@@ -2,15 +2,10 @@
 // worker process sets up the World of one kind once, and each cell continues in a child of its own.
 #include "measure.hpp"
 
-#include <cxxabi.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <sys/mman.h>
-#include <sys/wait.h>
-#include <unistd.h>
 
 #include <atomic>
-#include <cstdio>
 #include <sstream>
 #include <stdexcept>
 
@@ -18,10 +13,8 @@
 #include "simulator/random.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
+#include "workers.hpp"
 #include "world.hpp"
-
-/// Rejects MADV_WIPEONFORK, by which the library would notice that a cell runs in a forked child.
-extern "C" int madvise(void* /*address*/, size_t /*size*/, int /*advice*/) noexcept { return -1; }
 
 namespace behavior {
 
@@ -49,13 +42,6 @@ bool applies(const KindFilter& filter, const Kind& kind) { return !filter || fil
 std::size_t cell_count(const Row& row) {
   return static_cast<std::size_t>(
       std::ranges::count_if(sizes, [&](int size) { return size <= row.call->max_keys; }));
-}
-
-std::string class_of(const mcl::Error& error) {
-  const std::string name = abi::__cxa_demangle(typeid(error).name(), nullptr, nullptr, nullptr);
-  // An application sees an internal class as its public base.
-  if (name.find("detail::") == std::string::npos) return name.substr(name.rfind(':') + 1);
-  return dynamic_cast<const mcl::Unavailable*>(&error) != nullptr ? "Unavailable" : "ServerError";
 }
 
 /// Counts the timeouts that lie within the period. Concurrent ones count once, because they delay a
@@ -115,19 +101,6 @@ void run_cell(World& world, const Row& row, int size, SharedCell& cell) {
   cell.is_complete = true;
 }
 
-/// Runs `work` in a child process. Unlike fork(), _Fork() does not call the library's handlers.
-pid_t start_child(const std::function<void()>& work) {
-  std::fflush(stdout);
-  const pid_t child = _Fork();
-  if (child < 0) throw std::runtime_error("cannot fork");
-  if (child > 0) return child;
-  work();
-  std::fflush(stdout);
-  _exit(0);
-}
-
-void run_in_child(const std::function<void()>& work) { waitpid(start_child(work), nullptr, 0); }
-
 /// Runs the cells of this kind that no other worker has taken.
 void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRow> shared,
               std::uint64_t seed, bool traces) {
@@ -149,9 +122,7 @@ void run_kind(const Kind& kind, const std::vector<Row>& rows, std::span<SharedRo
       if (!cell.is_complete) std::ranges::copy(sim::report().failure, cell.text.begin());
     }
   }
-  // Destroying the World would wait for its threads.
-  std::fflush(stdout);
-  _exit(0);
+  exit_child();  // Destroying the World would wait for its threads.
 }
 
 Cell to_cell(const SharedCell& shared) {
@@ -192,20 +163,13 @@ std::vector<Row> list_rows() {
 }
 
 void measure(std::vector<Row>& rows, std::uint64_t seed, bool traces) {
-  void* const memory = mmap(nullptr, rows.size() * sizeof(SharedRow), PROT_READ | PROT_WRITE,
-                            MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-  if (memory == MAP_FAILED) throw std::runtime_error("cannot allocate shared memory");
-  const std::span shared(static_cast<SharedRow*>(memory), rows.size());
-
-  const auto work = [&] {
+  const std::span shared = shared_array<SharedRow>(rows.size());
+  run_in_workers(traces, [&] {
     for (const Kind& kind : kinds()) {
       if (std::ranges::find(rows, &kind, &Row::kind) == rows.end()) continue;
       run_in_child([&] { run_kind(kind, rows, shared, seed, traces); });
     }
-  };
-  std::vector<pid_t> workers(traces ? 1 : std::max(std::thread::hardware_concurrency(), 1U));
-  for (pid_t& worker : workers) worker = start_child(work);
-  for (const pid_t worker : workers) waitpid(worker, nullptr, 0);
+  });
 
   for (std::size_t index = 0; index < rows.size(); ++index) {
     for (std::size_t column = 0; column < cell_count(rows[index]); ++column) {

@@ -99,8 +99,7 @@ void grow_pool(World& world) {
   std::vector<std::jthread> burst;
   for (int index = 0; index < 8; ++index) {
     burst.emplace_back([&, index] {
-      mcl::LockSet set(world.client, World::keys_named(fmt::format("burst{}", index), 3),
-                       world.writer());
+      mcl::LockSet set(world.client, keys_named(fmt::format("burst{}", index), 3), world.writer());
       set.lock();
       (void)set.release();
     });
@@ -127,7 +126,7 @@ void begin_list_change(World& world) {
 void freeze_noticeably(World& world, sim::Server& server) {
   server.pause();
   try {
-    AnyLock other = world.make_lock(World::keys_named("other", 16));
+    AnyLock other = world.make_lock(keys_named("other", 16));
     std::visit([](auto& lock) { lock.lock(); }, other);
   } catch (const mcl::Error&) {
   }

@@ -17,7 +17,7 @@ namespace behavior {
 namespace {
 
 void lock_and_release(const mcl::MemcachedClient& client, const mcl::LockOptions& options) {
-  mcl::LockSet set(client, World::keys_named("warm", 16), options);
+  mcl::LockSet set(client, keys_named("warm", 16), options);
   set.lock();
   (void)set.release();
 }
@@ -76,13 +76,6 @@ Keys World::all_keys() const {
   Keys all;
   for (const Keys& set : key_sets_) all.insert(all.end(), set.begin(), set.end());
   return all;
-}
-
-Keys World::keys_named(const std::string& prefix, int count) {
-  Keys named;
-  for (int index = 0; index < count; ++index)
-    named.push_back(fmt::format("{}/{:03}", prefix, index));
-  return named;
 }
 
 mcl::MemcachedClient World::new_client(std::shared_ptr<Warnings> observer) const {

@@ -10,6 +10,7 @@
 #include <variant>
 #include <vector>
 
+#include "application.hpp"
 #include "catalog.hpp"
 #include "proxy.hpp"
 #include "simulator/process.hpp"
@@ -27,18 +28,6 @@ constexpr sim::Time network_timeout = 1s;
 /// The key that the call `nested` locks first.
 constexpr const char* outer_key = "outer/001";
 
-struct Conflict {};
-using Keys = std::vector<std::string>;
-
-/// Collects the warnings of the measured process.
-struct Warnings final : mcl::Observer {
-  void on_event(const mcl::Event& /*event*/) override {}
-  void on_warning(mcl::WarningKind kind, std::string_view text) override {
-    seen.emplace(to_string(kind), text);
-  }
-  std::set<std::pair<std::string, std::string>> seen;
-};
-
 /// One key has the public class of its kind, and several keys have a LockSet.
 using AnyLock = std::variant<mcl::Lock, mcl::RLock, mcl::ZLock<Conflict>, mcl::LockSet>;
 
@@ -52,7 +41,6 @@ class World {
   void choose_keys(int size, int lock_objects);
   [[nodiscard]] const Keys& keys() const { return key_sets_.front(); }
   [[nodiscard]] Keys all_keys() const;
-  [[nodiscard]] static Keys keys_named(const std::string& prefix, int count);
 
   [[nodiscard]] mcl::MemcachedClient new_client(
       std::shared_ptr<Warnings> observer = std::make_shared<Warnings>()) const;
