@@ -10,13 +10,14 @@ actual=$(mktemp -d)
 trap 'rm -rf "$actual"' EXIT
 
 [ -f "build/$preset/build.ninja" ] || cmake --preset "$preset" -DMEMCACHEDLOCK_REQUIRE_ALL=OFF >/dev/null
-cmake --build --preset "$preset" --target behavior_table --parallel "$(nproc)"
+cmake --build --preset "$preset" --target behavior_table load_table --parallel "$(nproc)"
 
 # Status 1 means that a rule is broken, in which case the table is still complete.
 status=0
 measure() {
   "build/$preset/tests/behavior/behavior_table" write "$1" "$actual" tests/behavior/exceptions.txt || status=$?
   [ $status -le 1 ] || exit $status
+  "build/$preset/tests/behavior/load_table" update "$1" $expected/load.txt >"$actual/load.txt"
 }
 
 if [ "${1:-}" = --rewrite ]; then
@@ -33,5 +34,5 @@ for seed in "${@:-1}"; do
   echo "The behavior has changed (seed $seed). If you can explain every cell, run tests/behavior/run.sh --rewrite."
   exit 1
 done
-[ $status != 0 ] || echo "The behavior table is unchanged, and its rules hold."
+[ $status != 0 ] || echo "The behavior tables are unchanged, and the rules hold."
 exit $status
