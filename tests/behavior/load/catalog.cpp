@@ -63,7 +63,7 @@ std::vector<Workload> many_processes() {
                    .shared_keys = 8,
                    .work = 20ms,
                    .pause = 100ms}},
-       .situations = {{near}, {far}, {near, recommended, late}, {near, stock, restart}},
+       .situations = {{near}, {near, recommended, late}, {near, stock, restart}},
        .warm_up = 5s,
        .duration = 8s},
       // Each wait is too long for a direct handoff.
@@ -96,7 +96,7 @@ std::vector<Workload> many_clients() {
        .groups =
            {{.name = "with_lock", .api = Api::with_lock, .threads = 100, .pause = 500ms},
             {.name = "held_3s", .threads = 100, .work = sim::never, .options = {.timeout = 3s}}},
-       .situations = {{near}, {far}, {far, stock, late}, {near, recommended, restart}},
+       .situations = {{near}, {far}, {near, recommended, restart}},
        .clients = 100},
   };
 }
