@@ -50,7 +50,7 @@ stage_quick() {
 stage_more() { run_label more 24 $partly; }
 stage_workloads() { run_label workloads "$(nproc)"; }
 stage_behavior() {
-  build release behavior_table
+  build release "behavior_table load_table"
   tests/behavior/run.sh
 }
 stage_interposed() { run_label interposed 4; }
