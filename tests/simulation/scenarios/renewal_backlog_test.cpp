@@ -55,5 +55,26 @@ TEST_F(RenewalBacklog, DoesNotLetAWaiterTakeTheKeyOfAZLock) {
   })();
 }
 
+TEST(LateResponses, CostNoLeaseBesideZLocks) {
+  sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  std::deque<mcl::Lock> locks;
+  for (int index = 0; index < 20; ++index)
+    locks.emplace_back(client, std::to_string(index), mcl::LockOptions{.timeout = 3s}).lock();
+  server.before_response = [responses = 0]() mutable {
+    if (++responses % 3 == 0) sim::sleep(400ms);
+  };
+
+  std::deque<std::jthread> writers;
+  for (int index = 0; index < 10; ++index) {
+    writers.emplace_back([&client, key = "page" + std::to_string(index)] {
+      for (int call = 0; call < 15; ++call)
+        mcl::with_zlock<Conflict>(client, key, [] { sim::sleep(600ms); })();
+    });
+  }
+  writers.clear();
+  EXPECT_TRUE(std::ranges::all_of(locks, &mcl::Lock::owns_lock));
+}
+
 }  // namespace
 }  // namespace renewal_backlog_test

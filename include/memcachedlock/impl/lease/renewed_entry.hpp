@@ -123,6 +123,8 @@ class RenewedEntry final : public Scheduler::Task {
   /// Stops background renewal if the lease does not need it, or has already been renewed as far as
   /// RenewalPolicy::limit() allows. Returns whether renewal is stopped.
   bool stop_renewing_if_at_limit() MCL_REQUIRES(held_entry.mutex);
+  /// Returns the time after which a renewal may come too late to keep the key.
+  [[nodiscard]] Clock::time_point renewal_target() const;
   [[nodiscard]] Scheduler::Times next_renewal_window() const MCL_REQUIRES(held_entry.mutex);
   [[nodiscard]] std::shared_ptr<Scheduler::Task> task() {
     return {lease_.shared_from_this(), this};
