@@ -151,6 +151,29 @@ TEST_F(EvictingServer, RevealsAFlushThatTheMetadataSurvives) {
   EXPECT_FALSE(mcl::Lock(client, key).try_lock());
 }
 
+TEST_F(EvictingServer, DoesNotForgetAFlushAfterALateResponse) {
+  sim::Server& server = servers[0];
+  const mcl::LockOptions options{.timeout = 1s, .renew = false};
+  const auto lock_other_key = mcl::with_lock(client, key_at(server, "other"), do_nothing, options);
+  for (int call = 0; call < 3; ++call, sim::sleep(2s)) {
+    const std::jthread second_connection(mcl::with_lock(client, key, do_nothing, options));
+    lock_other_key();
+  }
+
+  // The first check predates the flush. The second one detects it, but is so slow that its acquire
+  // renews the lease, and the first response arrives during that renewal.
+  int checks = 0;
+  server.after_command = [&](std::string_view command, std::string_view item) {
+    if (command == "stats" && ++checks <= 2) sim::sleep(checks == 1 ? 700ms : 550ms);
+    if (command == "append" && item.ends_with(key)) sim::sleep(300ms);
+  };
+  const std::jthread earlier([&] { (void)mcl::Lock(client, key_at(server, "other")).try_lock(); });
+  sim::sleep(10ms);
+  server.flush_except("memcachedlock:^server");
+  EXPECT_FALSE(mcl::Lock(client, key, options).try_lock());
+  server.after_command = nullptr;
+}
+
 TEST_F(EvictingServer, GrantsNothingIfItRestartsBeforeTheCheck) {
   mcl::with_lock(client, key, do_nothing)();
   sim::sleep(100ms);
@@ -209,9 +232,9 @@ TEST_F(EvictionCheck, TakesOneRequestPerLockOrSet) {
   EXPECT_EQ(checks_of([&] { const std::lock_guard held(set); }), 1);
 }
 
-TEST_F(EvictionCheck, IsSharedByThreadsThatWaitForAConnection) {
+TEST_F(EvictionCheck, IsSharedByTheThreadsOfABatch) {
   server.host().lag = 10ms;
-  EXPECT_LT(checks_of(in_threads(100, [](int thread) { return std::to_string(thread); })), 500);
+  EXPECT_LT(checks_of(in_threads(100, [](int thread) { return std::to_string(thread); })), 300);
 }
 
 TEST_F(EvictionCheck, DelaysNoOtherThreadIfItsResponseIsLate) {
@@ -260,6 +283,13 @@ TEST_F(EvictionCheck, DoesNotUseUpAShortLease) {
                    {.timeout = 150ms, .renew = false});
     EXPECT_TRUE(lock.try_lock());
   }
+}
+
+TEST_F(EvictionCheck, DoesNotUseUpTheShortLeasesOfASet) {
+  const mcl::LockOptions options{.timeout = 330ms, .renew = false};
+  server.host().lag = 100ms;
+  for (int call = 0; call < 3; ++call) mcl::with_lock(client, "first", do_nothing, options)();
+  EXPECT_TRUE(mcl::LockSet(client, {"a", "b"}, options).try_lock_for(3s));
 }
 
 TEST_F(EvictionCheck, AcceptsAServerAgainAfterAWarmRestartWithoutEvictions) {

@@ -29,8 +29,8 @@ class EvictionCheck {
   /// Finds out whether this run of memcached can evict, unless that is known. Concurrent calls
   /// share a request. Throws Unavailable, ServerError.
   void learn_settings(std::uint64_t incarnation, const std::string& key);
-  /// Makes sure that the client knows of all evictions and flushes before `time`. Throws
-  /// Unavailable, ServerError.
+  /// Makes sure that the client knows of all evictions and flushes before `time`. Shares a request
+  /// that another thread has begun since then. Throws Unavailable, ServerError.
   void cover(Clock::time_point time, std::uint64_t incarnation, const std::string& key);
 
  private:
