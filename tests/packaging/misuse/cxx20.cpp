@@ -1,2 +1,2 @@
-// flags: -std=c++17
+// flags: -std=c++20
 #include <memcachedlock/memcachedlock.hpp>
