@@ -56,10 +56,9 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet : public LockBase {
   ///   keys.
   /// @throws InvalidOption if an option is out of range.
   template <std::ranges::input_range Keys>
-  requires std::convertible_to<std::ranges::range_reference_t<Keys>, std::string_view> &&
-      (!std::convertible_to<Keys, std::string_view>)
-          [[nodiscard]] LockSet(const MemcachedClient& client, Keys&& keys,
-                                const LockOptions& options = {})
+    requires std::convertible_to<std::ranges::range_reference_t<Keys>, std::string_view> &&
+             (!std::convertible_to<Keys, std::string_view>)
+  [[nodiscard]] LockSet(const MemcachedClient& client, Keys&& keys, const LockOptions& options = {})
       : LockSet(client, strings(std::forward<Keys>(keys)), options, LockType::lock) {}
   /// Constructs an unlocked set from a list such as `{"account/ann", "account/bob"}`.
   [[nodiscard]] LockSet(const MemcachedClient& client, std::initializer_list<std::string_view> keys,

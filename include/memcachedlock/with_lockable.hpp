@@ -103,9 +103,8 @@ struct RunLockable {
 };
 
 template <class MakeLock>
-concept MakesTimedLockable =
-    TimedLockable < std::remove_reference_t < std::invoke_result_t < const std::decay_t<MakeLock>
-&, const std::string& >>> ;
+concept MakesTimedLockable = TimedLockable<std::remove_reference_t<
+    std::invoke_result_t<const std::decay_t<MakeLock>&, const std::string&>>>;
 
 }  // namespace detail
 
@@ -126,7 +125,7 @@ concept MakesTimedLockable =
 /// @throws TimedOut if `max_wait` elapses, or its subclass RestartGuardTimeout if the restart guard
 ///   is the cause.
 template <class MakeLock, class KeyFn, class F>
-requires detail::MakesTimedLockable<MakeLock>
+  requires detail::MakesTimedLockable<MakeLock>
 [[nodiscard]] auto with_lockable(MakeLock&& make_lock, KeyFn&& key_fn, F&& callable,
                                  std::optional<std::chrono::milliseconds> max_wait = std::nullopt) {
   return detail::locked(

@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 template <class F, class... Args>
 constexpr bool is_member_with_lease = false;
 template <class F, class Object, class... Args>
-requires std::is_member_function_pointer_v<std::remove_cvref_t<F>>
+  requires std::is_member_function_pointer_v<std::remove_cvref_t<F>>
 inline constexpr bool is_member_with_lease<F, Object, Args...> =
     std::invocable<F, Object, const Lease&, Args...>;
 
@@ -41,13 +41,11 @@ concept NotCallable = !Wrappable<F&, Args...> && !Wrappable<const F&, Args...>;
 template <class F, class... Args>
 struct ResultOf : std::invoke_result<F, Args...> {};
 template <class F, class... Args>
-requires TakesLeaseFirst<F, Args...>
-struct ResultOf<F, Args...> : std::invoke_result<F, const Lease&, Args...> {
-};
+  requires TakesLeaseFirst<F, Args...>
+struct ResultOf<F, Args...> : std::invoke_result<F, const Lease&, Args...> {};
 template <class F, class Object, class... Args>
-requires TakesLeaseSecond<F, Object, Args...>
-struct ResultOf<F, Object, Args...> : std::invoke_result<F, Object, const Lease&, Args...> {
-};
+  requires TakesLeaseSecond<F, Object, Args...>
+struct ResultOf<F, Object, Args...> : std::invoke_result<F, Object, const Lease&, Args...> {};
 
 template <class F, class Object, class... Args>
 decltype(auto) call_member(F& member, const Lease& lease, Object&& object, Args&&... args) {

@@ -98,8 +98,8 @@ constexpr bool has_conflict_result = false;
 template <auto predicate>
 inline constexpr bool has_conflict_result<ConflictResult<predicate>> = true;
 template <class... Conflicts>
-inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_result<Conflicts> ||
-                                                                  ...);
+inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> =
+    (has_conflict_result<Conflicts> || ...);
 
 /// Returns whether the exception being handled matches one of `ConflictTypes`.
 template <class... ConflictTypes>
@@ -128,7 +128,8 @@ struct Retry {};
 /// Whether throw_conflict() can construct this exception. It cannot if the type is abstract, or if
 /// only the store's client library has access to its constructors.
 template <class Conflict>
-concept ConstructibleConflict = std::is_constructible_v<Conflict, const std::string&> ||
+concept ConstructibleConflict =
+    std::is_constructible_v<Conflict, const std::string&> ||
     std::is_constructible_v<Conflict, const char*> ||
     std::is_constructible_v<Conflict, const std::string&, const std::string&> ||
     std::is_default_constructible_v<Conflict>;

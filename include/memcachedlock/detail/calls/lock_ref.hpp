@@ -17,10 +17,10 @@ class LockRef {
   // The constraints keep these forwarding constructors from hiding the copy constructor.
   // NOLINTBEGIN(*-forwarding-reference-overload)
   template <class AnyLock>
-  requires std::convertible_to<AnyLock, BasicLock&>
+    requires std::convertible_to<AnyLock, BasicLock&>
   explicit(false) LockRef(AnyLock&& lock) noexcept : lock_(&static_cast<BasicLock&>(lock)) {}
   template <class AnyLock>
-  requires std::convertible_to<AnyLock, LockSet&>
+    requires std::convertible_to<AnyLock, LockSet&>
   explicit(false) LockRef(AnyLock&& set) noexcept
       : lock_(&static_cast<LockSet&>(set)), is_set_(true) {}
   // NOLINTEND(*-forwarding-reference-overload)

@@ -37,12 +37,14 @@ template <StringRange T>
 struct IsOptionalStringRange<std::optional<T>> : std::true_type {};
 
 template <class KeyFn, class... Args>
-concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
+concept OneKeyFunction =
+    std::invocable<const KeyFn&, Args&...> &&
     (StringLike<std::invoke_result_t<const KeyFn&, Args&...>> ||
      IsOptionalString<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
-concept MultiKeyFunction = std::invocable<const KeyFn&, Args&...> &&
+concept MultiKeyFunction =
+    std::invocable<const KeyFn&, Args&...> &&
     (StringRange<std::invoke_result_t<const KeyFn&, Args&...>> ||
      IsOptionalStringRange<
          std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
@@ -91,7 +93,7 @@ concept LacksCallOperator =
 /// Whether T is a key or a range of keys, which the wrappers accept in place of a key function.
 template <class T>
 concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
-                   (StringLike<T> || StringRange<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
+                   (StringLike<T> || StringRange<T>) && LacksCallOperator<std::remove_cvref_t<T>>;
 
 /// A key function that ignores its arguments and always returns `keys`.
 template <class Keys>
@@ -101,7 +103,7 @@ struct ConstantKey {
 };
 
 template <class Consumer, class Member, class Class, class Object, class... Args>
-auto with_member_key_result(const Consumer& consume, Member Class::*member, Object& object,
+auto with_member_key_result(const Consumer& consume, Member Class::* member, Object& object,
                             Args&... args) {
   using Unqualified = std::remove_cv_t<Object>;
   if constexpr (std::is_same_v<Class, Unqualified> || std::is_base_of_v<Class, Unqualified>) {

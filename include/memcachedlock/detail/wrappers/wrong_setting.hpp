@@ -24,8 +24,7 @@ concept PlainNumber = std::is_arithmetic_v<std::remove_cvref_t<T>>;
 template <class T>
 concept SubMillisecondDuration = requires(T value) {
   std::chrono::duration_cast<std::chrono::milliseconds>(value);
-}
-&&!std::convertible_to<T, std::chrono::milliseconds>;
+} && !std::convertible_to<T, std::chrono::milliseconds>;
 
 template <class T>
 concept KnownOptionsType =

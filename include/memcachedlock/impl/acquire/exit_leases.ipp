@@ -16,8 +16,8 @@ constinit PerProcessForever<std::vector<std::weak_ptr<KeyLease>>> leases_of_exit
 
 void record_leases_of_exiting_thread() noexcept try {
   const auto leases = own_leases();
-  // A static destructor that waits for one of these keys gets it when the lease expires. It must not
-  // take the wait for a deadlock, because WouldDeadlock would terminate the process.
+  // A static destructor that waits for one of these keys gets it when the lease expires. It must
+  // not take the wait for a deadlock, because WouldDeadlock would terminate the process.
   for (const auto& lease : leases)
     lease->self_wait.holder = KeyLease::SelfWait::Holder::unknown_thread;
   (void)leases_of_exiting_thread.get(leases.begin(), leases.end());

@@ -134,8 +134,7 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
 
   LockRequest second = lock_request();
   second.lock = RoutedLock(lock_.spec(), second_server);
-  Contender contender(
-      std::move(second), [] {}, WaitMode::no_wait);
+  Contender contender(std::move(second), [] {}, WaitMode::no_wait);
   // A named owner should have the same fencing token at both servers, so the token from the first
   // server is sent to the second. No token is sent if the server list change is already complete,
   // because the first server is then obsolete and its token may belong to a holder whose lease has

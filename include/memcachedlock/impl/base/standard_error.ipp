@@ -25,7 +25,7 @@ constinit PerProcessForever<std::atomic<unsigned>> dropped_line_count;
 /// the application has closed standard error. The library's sockets have the close-on-exec flag,
 /// whereas an inherited standard error does not.
 bool is_stderr_our_socket() noexcept {
-  struct stat file_status {};
+  struct stat file_status{};
   return fstat(STDERR_FILENO, &file_status) == 0 && S_ISSOCK(file_status.st_mode) &&
          (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
 }

@@ -57,8 +57,8 @@ std::optional<Record> ExpiredEntries::pruned_record_if_rewriting(const Record& r
   const bool is_rewrite_preferable = decision_.removals.size() > max_removals_per_append ||
                                      !decision_.inactive_waiters.empty() ||
                                      record.needs_compaction();
-  const bool should_rewrite = (is_rewrite_preferable || cas_id_before_last_removal_ == cas_id) &&
-                              consecutive_rewrites_ < 2;
+  const bool should_rewrite =
+      (is_rewrite_preferable || cas_id_before_last_removal_ == cas_id) && consecutive_rewrites_ < 2;
   consecutive_rewrites_ = should_rewrite ? consecutive_rewrites_ + 1 : 0;
   if (!should_rewrite) {
     cas_id_before_last_removal_ = cas_id;
