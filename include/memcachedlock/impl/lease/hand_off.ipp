@@ -47,7 +47,7 @@ bool may_hand_off(const HeldEntry& held_entry, const LocalQueue::Claim& next_wai
       held_entry.lock->cluster->options().best_effort)
     return false;
   if (next_waiter.is_queued() || !held_entry.record.holds(held_entry.acquisition_id)) return false;
-  if (held_entry.record.entries.size() == 1) return true;
+  if (held_entry.record.size() == 1) return true;
   const Capacity capacity = held_entry.lock->capacity;
   if (capacity == unlimited || waiter_lock->capacity != capacity) return false;
   return held_entry.record.find(held_entry.acquisition_id)->owner() == "-" &&
@@ -122,7 +122,7 @@ Handoff write_handoff(const HeldEntry& held_entry, const LockRequest& lock_reque
   handoff.is_checked_for_evictions = !held_entry.lock->accepts_evictions();
   RecordWrite write{
       .key = &held_entry.lock->key, .cas = held_entry.cas, .may_be_stored = &was_stored};
-  if (held_entry.record.entries.size() == 1) {
+  if (held_entry.record.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
     record.hold = hold_stats;
     write.command = Command::cas;
@@ -172,7 +172,7 @@ bool hand_off(HeldEntry& held_entry, const RenewalPolicy& policy, const Cohort& 
 
   for (int tries = 0; tries < max_tries && may_hand_off(held_entry, *next_waiter, cohort);
        ++tries) {
-    const bool was_holder_only_entry = held_entry.record.entries.size() == 1;
+    const bool was_holder_only_entry = held_entry.record.size() == 1;
     // Use a new acquisition id for each attempt. If the request gets no response, we remove the
     // entry with that id. Because the id is used for nothing else, that removal cannot affect a
     // lock that the waiter has since acquired by itself.
