@@ -43,6 +43,8 @@ struct Failure : std::runtime_error {
   bool did_first_request_time_out = false;
   /// Whether the TLS session has outlasted this timeout, which implies that the host is reachable.
   bool was_session_kept = false;
+  /// Whether the request also read deleted keys that the caller did not ask for.
+  bool involves_deleted_keys = false;
 };
 
 inline constexpr const char* connection_closed_message =

@@ -23,7 +23,7 @@ class EvictionCheck {
 
   /// Returns false if this run of memcached is known not to evict. Always returns false in
   /// best-effort mode, where `incarnation` is 0. Sends no request.
-  [[nodiscard]] bool is_needed(std::uint64_t incarnation) const noexcept {
+  [[nodiscard]] bool may_drop_locks(std::uint64_t incarnation) const noexcept {
     return incarnation != 0 && incarnation != non_evicting_incarnation_.load();
   }
   /// Finds out whether this run of memcached can evict, unless that is known. Concurrent calls
@@ -31,7 +31,8 @@ class EvictionCheck {
   void learn_settings(std::uint64_t incarnation, const std::string& key);
   /// Makes sure that the client knows of all evictions and flushes before `time`. Shares a request
   /// that another thread has begun since then. Throws Unavailable, ServerError.
-  void cover(Clock::time_point time, std::uint64_t incarnation, const std::string& key);
+  void check_for_drops_before(Clock::time_point time, std::uint64_t incarnation,
+                              const std::string& key);
 
  private:
   void read_settings(const std::string& key);

@@ -11,7 +11,7 @@ struct FailedAttempt {
   Failure::Phase phase = Failure::Phase::request;
   bool is_first_attempt = true;
   bool is_reused_connection = false;
-  /// See Connection::has_unanswered_write() and Connection::is_reading_deleted_keys().
+  /// See Connection::has_unanswered_write() and Failure::involves_deleted_keys.
   bool involves_earlier_release = false;
   bool has_untried_password = false;  ///< See Password.
   bool is_slow = false;               ///< See RequestSender::is_slow_failure().
