@@ -1,0 +1,104 @@
+// The full-screen view of `top`.
+#pragma once
+
+#include <sys/ioctl.h>
+#include <termios.h>
+#include <unistd.h>
+
+#include <cstddef>
+#include <optional>
+#include <string>
+
+#include "cli/signals.hpp"
+#include "cli/streams.hpp"
+
+namespace memcachedlock::cli {
+
+/// A full-screen view that puts the terminal in noncanonical mode, so that key presses arrive
+/// without Enter. The destructor restores the terminal. A background process draws nothing, because
+/// changing the terminal settings would stop it with SIGTTOU.
+class Screen {
+ public:
+  Screen() = default;
+  ~Screen() { leave_full_screen(); }
+  Screen(const Screen&) = delete;
+  Screen& operator=(const Screen&) = delete;
+
+  /// Restores the terminal for the shell and suspends this process, as Ctrl-Z does.
+  void suspend() {
+    leave_full_screen();
+    suspend_self();
+  }
+
+  /// Returns whether this process is in the foreground and may use the terminal. Also returns true
+  /// if standard input is not the controlling terminal, or if the terminal has been hung up, which
+  /// the next write then reports as an error.
+  static bool is_foreground() {
+    const pid_t foreground_group = tcgetpgrp(STDIN_FILENO);
+    return foreground_group < 0 || foreground_group == getpgrp();
+  }
+
+  /// Shows as much of the text as fits on the screen.
+  void show(const std::string& text) {
+    if (!is_foreground()) return;
+    if (!saved_terminal_settings_) enter_full_screen();
+    winsize size{};
+    const bool has_window_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
+    const std::size_t rows = has_window_size ? size.ws_row : 24;
+    const std::size_t columns = has_window_size && size.ws_col > 0 ? size.ws_col : 80;
+    std::string frame = "\x1b[H";
+    std::size_t row = 0;
+    for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {
+      const auto end = text.find('\n', start);
+      frame += truncate_line(text.substr(start, end - start), columns) + "\x1b[K\n";
+      start = end + 1;
+    }
+    print_and_flush(frame + "\x1b[J");
+  }
+
+ private:
+  void enter_full_screen() {
+    termios settings{};
+    tcgetattr(STDIN_FILENO, &settings);
+    saved_terminal_settings_ = settings;
+    settings.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
+    tcsetattr(STDIN_FILENO, TCSANOW, &settings);
+    print_and_flush("\x1b[?1049h\x1b[?25l");
+  }
+
+  void leave_full_screen() noexcept {
+    if (!saved_terminal_settings_ || !is_foreground()) return;
+    tcsetattr(STDIN_FILENO, TCSANOW, &*saved_terminal_settings_);
+    saved_terminal_settings_.reset();
+    try {
+      print_and_flush("\x1b[?25h\x1b[?1049l");
+    } catch (const OutputError&) {
+      // The terminal has been hung up, so there is nothing to restore.
+    }
+  }
+
+  /// Truncates a line to `columns` characters. Color escape codes have no width, and a multibyte
+  /// UTF-8 character counts as one column.
+  static std::string truncate_line(const std::string& line, std::size_t columns) {
+    std::string result;
+    std::size_t width = 0;
+    for (std::size_t pos = 0; pos < line.size(); ++pos) {
+      if (line[pos] == '\x1b') {
+        const auto end = line.find('m', pos);
+        if (end == std::string::npos) break;
+        result += line.substr(pos, end - pos + 1);
+        pos = end;
+      } else {
+        const bool starts_utf8_character = (static_cast<unsigned char>(line[pos]) & 0xc0U) != 0x80;
+        if (starts_utf8_character) ++width;
+        if (width <= columns) result += line[pos];
+      }
+    }
+    return result;
+  }
+
+  // The terminal settings to restore. Empty while the full-screen view is not shown.
+  std::optional<termios> saved_terminal_settings_;
+};
+
+}  // namespace memcachedlock::cli
