@@ -8,6 +8,24 @@
 
 namespace memcachedlock {
 
+/// Identifies the class of an Error. Later releases may add values.
+enum class ErrorCode {
+  other,                  ///< Error itself, which the library uses when no other class fits.
+  unavailable,            ///< Unavailable
+  server_error,           ///< ServerError
+  servers_differ,         ///< ServersDiffer
+  slots_differ,           ///< SlotsDiffer
+  would_deadlock,         ///< WouldDeadlock
+  lease_lost,             ///< LeaseLost
+  invalid_key,            ///< InvalidKey
+  invalid_servers,        ///< InvalidServers
+  invalid_option,         ///< InvalidOption
+  timed_out,              ///< TimedOut
+  overloaded,             ///< Overloaded
+  restart_guard_timeout,  ///< RestartGuardTimeout
+  cancelled               ///< Cancelled
+};
+
 /// The base class of the library's exceptions.
 ///
 /// The message says what happened and what to do about it. See `guide/errors.md` for
@@ -21,6 +39,9 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
   explicit Error(const std::string& what, std::string key = {}, std::string server = {});
   ~Error() override;
 
+  /// Returns the code of the most derived of the classes in this header, so that one `catch` clause
+  /// and a `switch` can tell all errors apart.
+  [[nodiscard]] virtual ErrorCode code() const noexcept { return ErrorCode::other; }
   /// Returns the affected key, shortened if it is long, or an empty string if there is none.
   [[nodiscard]] const std::string& key() const noexcept { return key_; }
   /// Returns the address of the affected server, or an empty string if there is none.
@@ -45,6 +66,7 @@ class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
  public:
   using Error::Error;
   ~Unavailable() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::unavailable; }
 };
 
 /// Thrown when a server responds but cannot be used for the lock. The message says what to do.
@@ -63,6 +85,7 @@ class MEMCACHEDLOCK_EXPORT ServerError : public Error {
  public:
   using Error::Error;
   ~ServerError() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::server_error; }
 };
 
 /// Thrown when clients use different server lists, or when one server name resolves to several
@@ -82,6 +105,7 @@ class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
   ServersDiffer(const std::string& what, std::string ours, std::string theirs, std::string key = {},
                 std::string server = {});
   ~ServersDiffer() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::servers_differ; }
 
   /// Returns this client's server list, sorted.
   [[nodiscard]] const std::string& ours() const noexcept { return ours_; }
@@ -106,6 +130,7 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
   SlotsDiffer(const std::string& what, int ours, int theirs, std::string key = {},
               std::string server = {});
   ~SlotsDiffer() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::slots_differ; }
 
   /// Returns the number of slots that this lock specified, or 0 for a shared lock.
   [[nodiscard]] int ours() const noexcept { return ours_; }
@@ -136,6 +161,7 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;
   ~WouldDeadlock() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::would_deadlock; }
 };
 
 /// Thrown when a lock was lost before the work under it finished, so another holder may have run
@@ -153,6 +179,7 @@ class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;
   ~LeaseLost() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::lease_lost; }
 };
 
 /// Thrown when a key is empty or is not valid for the call.
@@ -166,6 +193,7 @@ class MEMCACHEDLOCK_EXPORT InvalidKey : public Error {
  public:
   using Error::Error;
   ~InvalidKey() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_key; }
 };
 
 /// Thrown when a server list is malformed, or a server is not in the client's list. The message
@@ -174,6 +202,7 @@ class MEMCACHEDLOCK_EXPORT InvalidServers : public Error {
  public:
   using Error::Error;
   ~InvalidServers() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_servers; }
 };
 
 /// Thrown when an option is out of range. The message names the option and its range.
@@ -181,6 +210,7 @@ class MEMCACHEDLOCK_EXPORT InvalidOption : public Error {
  public:
   using Error::Error;
   ~InvalidOption() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_option; }
 };
 
 /// Thrown when a lock is not acquired within the wait timeout or before the deadline.
@@ -191,6 +221,7 @@ class MEMCACHEDLOCK_EXPORT TimedOut : public Error {
  public:
   using Error::Error;
   ~TimedOut() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::timed_out; }
 };
 
 /// Thrown immediately when this process already has LockOptions::max_pending calls for the key
@@ -201,6 +232,7 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
  public:
   using TimedOut::TimedOut;
   ~Overloaded() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::overloaded; }
 };
 
 /// Thrown when a wait times out while the restart guard is blocking the lock.
@@ -216,6 +248,9 @@ class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
  public:
   using TimedOut::TimedOut;
   ~RestartGuardTimeout() override;
+  [[nodiscard]] ErrorCode code() const noexcept override {
+    return ErrorCode::restart_guard_timeout;
+  }
 };
 
 /// Thrown when the wait for a lock is canceled, or when move_servers() is stopped.
@@ -226,6 +261,7 @@ class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:
   using Error::Error;
   ~Cancelled() override;
+  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::cancelled; }
 };
 
 }  // namespace memcachedlock
