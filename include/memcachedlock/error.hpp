@@ -6,6 +6,8 @@
 #include <stdexcept>
 #include <string>
 
+#include "memcachedlock/detail/formatter.hpp"
+
 namespace memcachedlock {
 
 /// Identifies the class of an Error. Later releases may add values.
@@ -263,5 +265,13 @@ class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
   ~Cancelled() override;
   [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::cancelled; }
 };
+
+/// @cond
+template <>
+inline constexpr auto detail::enumerator_names<ErrorCode> = detail::names(
+    "other", "unavailable", "server_error", "servers_differ", "slots_differ", "would_deadlock",
+    "lease_lost", "invalid_key", "invalid_servers", "invalid_option", "timed_out", "overloaded",
+    "restart_guard_timeout", "cancelled");
+/// @endcond
 
 }  // namespace memcachedlock

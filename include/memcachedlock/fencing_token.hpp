@@ -7,6 +7,8 @@
 #include <cstdint>
 #include <string>
 
+#include "memcachedlock/detail/formatter.hpp"
+
 namespace memcachedlock {
 
 /// An increasing number that lets a store reject writes from a former lock holder.

@@ -1,6 +1,6 @@
-// The umbrella header. It includes the whole API except asio.hpp, postgres.hpp, postgres_lock.hpp,
-// sqlite.hpp, fence_options.hpp (which postgres.hpp and sqlite.hpp include), prometheus.hpp and
-// testing.hpp.
+// The umbrella header. It includes the whole API except asio.hpp, fmt.hpp, postgres.hpp,
+// postgres_lock.hpp, sqlite.hpp, fence_options.hpp (which postgres.hpp and sqlite.hpp include),
+// prometheus.hpp and testing.hpp.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

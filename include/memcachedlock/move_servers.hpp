@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/formatter.hpp"
 
 namespace memcachedlock {
 
@@ -120,5 +121,16 @@ enum class Moved {
 /// @throws Cancelled if a stop is requested through MoveOptions::stop.
 MEMCACHEDLOCK_EXPORT Moved move_servers(const MemcachedClient& client, std::string_view to,
                                         const MoveOptions& options = {});
+
+/// @cond
+template <>
+inline constexpr auto detail::enumerator_names<MoveProgress::Step> =
+    detail::names("begin", "wait", "finish");
+template <>
+inline constexpr auto detail::enumerator_names<MoveOptions::Part> =
+    detail::names("all", "begin", "finish");
+template <>
+inline constexpr auto detail::enumerator_names<Moved> = detail::names("moved", "begun", "already");
+/// @endcond
 
 }  // namespace memcachedlock

@@ -3,6 +3,8 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include "memcachedlock/detail/formatter.hpp"
+
 namespace memcachedlock {
 
 /// The result of releasing a lock.
@@ -13,5 +15,11 @@ enum class Release {
   /// lease expires. Also returned if the work ran without the lock (OnUnavailable::proceed).
   unavailable
 };
+
+/// @cond
+template <>
+inline constexpr auto detail::enumerator_names<Release> =
+    detail::names("released", "lost", "unavailable");
+/// @endcond
 
 }  // namespace memcachedlock

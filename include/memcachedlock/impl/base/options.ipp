@@ -42,8 +42,6 @@ OwnerId detail::resolve_owner(const OwnerId& owner) {
   return thread;
 }
 
-std::string_view to_string(Mode mode) noexcept {
-  return mode == Mode::shared ? "shared" : "exclusive";
-}
+std::string_view to_string(Mode mode) noexcept { return detail::formatted_text(mode); }
 
 }  // namespace memcachedlock

@@ -1,0 +1,19 @@
+// Makes the public enums, FencingToken, Key and ServerAddress formattable with fmt, as they are
+// with std::format(). An application that includes this header must link fmt itself.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <fmt/format.h>
+
+#include <concepts>
+#include <string_view>
+
+#include "memcachedlock/detail/formatter.hpp"
+
+/// @cond
+// All parameters remain open, so that any formatter of the application is more specialized.
+template <memcachedlock::detail::Formattable T, std::same_as<char> Char, class Enable>
+struct fmt::formatter<T, Char, Enable>
+    : memcachedlock::detail::Formatter<fmt::formatter<fmt::string_view>> {};
+/// @endcond
