@@ -99,9 +99,9 @@ endif()
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   get_directory_property(all_examples DIRECTORY ${examples} BUILDSYSTEM_TARGETS)
   add_dependencies(manual_tests ${all_examples})
-  foreach(file IN ITEMS callbacks deadline event_loop fibers first_lock guard handler/handler keys long_work majority member monitoring/metrics
+  foreach(file IN ITEMS callbacks deadline event_loop expected fibers first_lock guard handler/handler keys long_work majority member monitoring/metrics
       monitoring/warnings operations options orders outer_transaction postgres readers replace_add_lock restart rocksdb run_once service sqlite stampede
-      transfer two_processes version_column with_lock with_rlock with_zlock write_function zlock)
+      transfer two_processes version_column with_lock with_rlock with_zlock write_function)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
       stage_test(manual NAME Guide.${name}
@@ -110,7 +110,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   endforeach()
   # The examples with a ZLock print the same while memcached is away.
   set(no_server MEMCACHEDLOCK_SERVERS=/nonexistent/socket)
-  foreach(file IN ITEMS handler/handler outer_transaction rocksdb version_column with_zlock zlock)
+  foreach(file IN ITEMS handler/handler outer_transaction rocksdb version_column with_zlock expected)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
       stage_test(manual NAME Guide.${name}_without_memcached COMMAND ${packaging}/output_test.sh

@@ -15,6 +15,10 @@ namespace memcachedlock {
 /// A ConflictIf is accepted wherever a conflict's exception type is. The library cannot throw it,
 /// so with Transaction::outside, list a plain exception type first.
 ///
+/// A ZLock matches the error of a returned std::expected like a thrown exception. With
+/// Transaction::outside, a function that can return a conflict in this way causes InvalidOption.
+/// run_transaction() and LockedTransaction never examine a result.
+///
 /// The predicate of a ConflictIf or a ConflictResult can be a function pointer, a member pointer or
 /// a lambda without captures. You can combine both forms with plain exception types, and name the
 /// combination with AnyOf.

@@ -29,6 +29,7 @@
 #include "memcachedlock/detail/calls/lock_ref.hpp"
 #include "memcachedlock/detail/calls/outer_attempt.hpp"
 #include "memcachedlock/detail/calls/repeated_call.hpp"
+#include "memcachedlock/detail/calls/returned_conflict.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/observer.hpp"
@@ -47,7 +48,8 @@ MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first
 /// Warns that a call is not retried after a conflict because an argument cannot be reused.
 MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition no_retry_reason) noexcept;
 
-/// Warns that a function returns its conflict type, which is retried only if it is thrown.
+/// Warns that a function returns its conflict type, which is retried only if it is thrown or is the
+/// error of a std::expected.
 MEMCACHEDLOCK_EXPORT void warn_of_returned_conflict(LockRef lock) noexcept;
 
 template <class Result, class... ConflictErrors>
@@ -91,16 +93,21 @@ class ZLockRun {
 
     if (options_.transaction == Transaction::inside)
       return run_and_retry<Result>(body, check_arguments);
-    if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
+    if constexpr (has_conflict_result<ConflictsOf<Body>>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
-          "caller's transaction; throw the conflict instead of using a ConflictResult");
+          "caller's transaction; throw the conflict instead of returning it in a std::expected or "
+          "using a ConflictResult");
     } else {
       return run_in_outer_transaction<Result>(body);
     }
   }
 
  private:
+  template <class Body>
+  using ConflictsOf =
+      ZLockConflicts<std::invoke_result_t<Body&, const Lease&, bool>, ConflictErrors...>;
+
   template <class Result, class Body, class CheckArguments>
   Result run_and_retry(Body& body, const CheckArguments& check_arguments) {
     limits_.acquire(lock_, options_.max_wait);
@@ -125,7 +132,7 @@ class ZLockRun {
       try {
         // Convert to `Result` last, because a ConflictResult predicate must see the function's
         // original result.
-        return static_cast<Result>(detail::detect_conflict<ConflictErrors...>(call, on_conflict));
+        return static_cast<Result>(detail::detect_conflict<ConflictsOf<Body>>(call, on_conflict));
       } catch (const Retry&) {  // The attempt conflicted, so the loop runs another one.
       }
 

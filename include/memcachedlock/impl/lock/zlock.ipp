@@ -63,7 +63,8 @@ void warn_of_returned_conflict(LockRef lock) noexcept {
   const RoutedLock routed_lock = lock.core().routed_lock();
   routed_lock.warn(WarningKind::wrong_result,
                    "a function under \"{}\" returned its conflict type, but only a thrown "
-                   "conflict is retried; use ConflictResult<predicate> to retry on a return value",
+                   "conflict is retried; return it as the error of a std::expected, or use "
+                   "ConflictResult<predicate> to retry on a return value",
                    routed_lock->key.text());
 }
 
