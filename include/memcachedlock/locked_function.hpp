@@ -11,6 +11,7 @@
 #include <type_traits>
 #include <utility>
 
+#include "memcachedlock/detail/copyable.hpp"
 #include "memcachedlock/with_lock.hpp"
 
 namespace memcachedlock {
@@ -22,8 +23,8 @@ namespace memcachedlock {
 ///     memcachedlock::with_zlock<Conflict>(key_fn, std::bind_front(&Pages::add_hit, this));
 /// @endcode
 /// It behaves like std::function, and also provides with_stop(), with_deadline() and try_call() as
-/// Locked does. The wrapped function must be copyable. Several threads may call the object
-/// concurrently if the wrapped function is thread-safe.
+/// Locked does. Copies of the object share a wrapped function that is move-only. Several threads
+/// may call the object concurrently if the wrapped function is thread-safe.
 ///
 /// If a member function is overloaded or a template, wrap a lambda such as
 /// `[this](const std::string& page) { return add_hit(page); }`. Wrappers ignore default arguments,
@@ -49,18 +50,18 @@ class LockedFunction<Result(Args...)> {
     if constexpr (detail::CheckedSignature<std::decay_t<F>, Result, Args...>::fits) {
       Own own(std::forward<Runner>(wrapper.runner_), std::forward<KeyFn>(wrapper.key_fn_),
               std::forward<F>(wrapper.callable_));
-      call_ =
-          std::make_shared<const Call>([own = std::move(own)](const detail::CallLimits& limits,
-                                                              Args&&... args) mutable -> Result {
+      call_ = std::make_shared<const Call>(
+          detail::make_copyable([own = std::move(own)](const detail::CallLimits& limits,
+                                                       Args&&... args) mutable -> Result {
             return own.template run<Result>(limits, own.callable_, std::forward<Args>(args)...);
-          });
+          }));
     }
   }
-  /// Copies the wrapped function.
+  /// Copies the wrapped function, or shares it if it is move-only.
   LockedFunction(const LockedFunction& other)
       : limits_(other.limits_),
         call_(other ? std::make_shared<const Call>(*other.call_) : nullptr) {}
-  /// Copies the wrapped function.
+  /// Copies the wrapped function, or shares it if it is move-only.
   LockedFunction& operator=(const LockedFunction& other) {
     if (this != &other) *this = LockedFunction(other);
     return *this;
