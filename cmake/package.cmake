@@ -1,4 +1,10 @@
 # Defines the .deb packages. examples/guide/install.md has the commands that build them.
+
+# Debian's libstdc++ is older than the compiler's, so the tool contains its own copy, and the library too.
+# Its symbols stay hidden from fmt and libmemcached, which load the system's libstdc++.
+target_link_libraries(memcachedlock_cli PRIVATE $<TARGET_OBJECTS:memcachedlock> ${dependencies})
+target_link_options(memcachedlock_cli PRIVATE -static-libstdc++ LINKER:--as-needed,--exclude-libs,ALL)
+
 set(CPACK_GENERATOR DEB)
 set(CPACK_PACKAGE_VENDOR "memcachedlock maintainers")
 set(CPACK_PACKAGE_CONTACT "memcachedlock maintainers <maintainers@users.noreply.github.com>")
@@ -20,7 +26,8 @@ set(CPACK_DEBIAN_LIBRARY_PACKAGE_NAME libmemcachedlock${so_version})
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_SECTION libs)
 set(CPACK_COMPONENT_LIBRARY_DESCRIPTION "${common}
 .
-This package contains the shared library.")
+This package contains the shared library. Like the applications that use it,
+it needs the libstdc++ of g++ 16 at run time.")
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME libmemcachedlock-dev)
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_SECTION libdevel)
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_DEPENDS
@@ -31,8 +38,6 @@ This package contains the headers, the CMake and pkg-config files, and the
 manual with its examples.")
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_NAME memcachedlock)
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_SECTION utils)
-set(CPACK_DEBIAN_PROGRAM_PACKAGE_DEPENDS
-  "${CPACK_DEBIAN_LIBRARY_PACKAGE_NAME} (= ${package_version})")
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_SUGGESTS "jq, memcached")
 set(CPACK_COMPONENT_PROGRAM_DESCRIPTION "${common}
 .
