@@ -83,7 +83,7 @@ class LockedFunction<Result(Args...)> {
   Result operator()(Args... args) const { return call()(limits_, std::forward<Args>(args)...); }
 
   /// Calls the wrapped function only if the lock is available. See Locked::try_call().
-  [[nodiscard]] typename detail::TryCallResult<Result>::type try_call(Args... args) const {
+  [[nodiscard]] detail::TryCallResult<Result>::type try_call(Args... args) const {
     return detail::try_call<Result>(limits_, [&](const detail::CallLimits& limits) -> Result {
       return call()(limits, std::forward<Args>(args)...);
     });

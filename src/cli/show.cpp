@@ -106,7 +106,7 @@ std::string format_bytes(std::uint64_t bytes) {
 }
 
 std::string printable(std::string text) {
-  std::replace(text.begin(), text.end(), '\n', ' ');
+  std::ranges::replace(text, '\n', ' ');
   return detail::escape_invisible(text);
 }
 

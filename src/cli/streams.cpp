@@ -56,8 +56,8 @@ void prompt(std::string_view text) noexcept {
 bool read_confirmation() {
   std::string answer;
   std::getline(std::cin, answer);
-  std::transform(answer.begin(), answer.end(), answer.begin(),
-                 [](unsigned char c) { return static_cast<char>(std::tolower(c)); });
+  std::ranges::transform(answer, answer.begin(),
+                         [](unsigned char c) { return static_cast<char>(std::tolower(c)); });
   return answer == "y" || answer == "yes";
 }
 

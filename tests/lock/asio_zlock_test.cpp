@@ -8,6 +8,7 @@
 #include <boost/asio/post.hpp>
 #include <boost/asio/thread_pool.hpp>
 #include <chrono>
+#include <expected>
 #include <functional>
 #include <future>
 #include <mutex>
@@ -70,6 +71,21 @@ TEST_F(AsioZLock, RunsAgainUnderTheSameLock) {
   EXPECT_EQ(tokens, std::vector(3, tokens.front()));
   EXPECT_EQ(recorder->count(mcl::EventKind::conflict), 2);
   EXPECT_EQ(recorder->count(mcl::EventKind::retried), 2);
+}
+
+TEST_F(AsioZLock, RetriesAConflictThatIsReturnedInAnExpected) {
+  using Result = std::expected<int, Conflict>;
+  mcl::ZLock<Conflict> lock(client, "key");
+  int attempts = 0;
+  const auto work = [&]() -> asio::awaitable<Result> {
+    co_return ++attempts < 3 ? Result(std::unexpect) : Result(attempts);
+  };
+  Result result;
+  asio::io_context loop;
+  mcl::async_with_zlock(loop, lock, work,
+                        [&](const std::exception_ptr& /*error*/, Result value) { result = value; });
+  loop.run();
+  EXPECT_EQ(result.value_or(0), 3);
 }
 
 TEST_F(AsioZLock, GivesTheLastConflictAndOtherErrorsAtOnce) {

@@ -133,7 +133,7 @@ void Child::remember_argv_memory(int count, char** arguments) {
 
 void Child::change_process_name() {
   prctl(PR_SET_NAME, helper_process_name.data());
-  std::fill(argv_memory.begin(), argv_memory.end(), '\0');
+  std::ranges::fill(argv_memory, '\0');
   std::copy_n(helper_process_name.begin(), std::min(helper_process_name.size(), argv_memory.size()),
               argv_memory.begin());
 }

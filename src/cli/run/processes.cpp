@@ -108,7 +108,7 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
   std::vector<Process> processes =
       ancestor != 0 ? possible_descendants_of(ancestor) : all_processes();
   // Search breadth-first, moving the roots and then their descendants to the front of the vector.
-  auto selected_end = std::partition(processes.begin(), processes.end(), is_root);
+  auto selected_end = std::ranges::partition(processes, is_root).begin();
   for (auto parent_it = processes.begin(); parent_it != selected_end; ++parent_it) {
     selected_end = std::partition(selected_end, processes.end(), [&](const Process& other) {
       return other.parent == parent_it->id;

@@ -48,8 +48,8 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* e
       if (server != excluded && !std::ranges::contains(servers, server)) servers.push_back(server);
     }
   }
-  std::stable_partition(servers.begin(), servers.end(),
-                        [](Server* server) { return !server->breaker().is_open_after_timeout(); });
+  std::ranges::stable_partition(
+      servers, [](Server* server) { return !server->breaker().is_open_after_timeout(); });
   return servers;
 }
 

@@ -54,14 +54,10 @@ class BatchedAcquires {
   Server* release_prefetched(std::size_t index, Server& target_server) noexcept;
 
  private:
-  /// The empty state of KeyState::storage. With std::monostate or a defaulted constructor, g++
-  /// would zero-fill the 2 KB variant for every key.
-  struct NoAcquire {
-    NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
-  };
   struct KeyState {
-    KeyState() noexcept {}  // NOLINT(*-use-equals-default): see NoAcquire
-    std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
+    // A defaulted constructor would zero-fill the 2 KB variant for every key.
+    KeyState() noexcept {}  // NOLINT(*-use-equals-default)
+    std::variant<std::monostate, SingleAcquire, MajorityAcquire> storage;
     KeyAcquire* acquire = nullptr;  ///< points into `storage`; null unless in progress
     bool is_skipped = false;
   };

@@ -56,7 +56,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   for (const std::string& key : keys)
     names.emplace_back(cluster->options().prefix, options.scope, key);
   std::vector<std::size_t> order(keys.size());
-  std::iota(order.begin(), order.end(), 0);
+  std::ranges::iota(order, 0);
   const auto item_of = [&](std::size_t index) -> std::string_view { return names[index].item(); };
   std::ranges::stable_sort(order, {}, item_of);
   for (std::size_t position = 1; position < order.size(); ++position) {

@@ -6,7 +6,6 @@
 #include <utility>
 #include <vector>
 
-#include "../base/parallel.hpp"
 #include "../entry/lock_item.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../waiting/entry_observations.hpp"

@@ -73,7 +73,7 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first_s
   const auto is_same_key = [](const KeyPosition& one, const KeyPosition& other) {
     return one.hash == other.hash;
   };
-  count = static_cast<std::size_t>(std::unique(positions.begin(), positions.end(), is_same_key) -
+  count = static_cast<std::size_t>(std::ranges::unique(positions, is_same_key).begin() -
                                    positions.begin());
 
   KeyQueues& key_queues = KeyQueues::instance();
