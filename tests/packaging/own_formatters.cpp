@@ -6,8 +6,6 @@
 #include <string_view>
 #include <type_traits>
 
-namespace {
-
 template <class Base>
 struct Own : Base {
   auto format(const auto& /*value*/, auto& context) const { return Base::format("own", context); }
@@ -15,8 +13,6 @@ struct Own : Base {
 
 template <class T>
 concept ScopedEnum = std::is_scoped_enum_v<T>;
-
-}  // namespace
 
 template <>
 struct std::formatter<memcachedlock::FencingToken> : Own<std::formatter<std::string_view>> {};
