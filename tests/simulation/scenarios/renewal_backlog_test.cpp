@@ -55,6 +55,23 @@ TEST_F(RenewalBacklog, DoesNotLetAWaiterTakeTheKeyOfAZLock) {
   })();
 }
 
+TEST_F(RenewalBacklog, RenewsAFirstLeaseThatHasLapsedInAStall) {
+  bool is_working = false;
+  const sim::Process waiter([&] {
+    sim::await([&] { return is_working; });
+    server.pause(450ms);
+    sim::sleep(3s);
+    mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), "page",
+                              [&] { EXPECT_FALSE(is_working); })();
+  });
+  sim::sleep(5s);
+  mcl::with_zlock<Conflict>(client, "page", [&] {
+    is_working = true;
+    sim::sleep(7s);
+    is_working = false;
+  })();
+}
+
 TEST(LateResponses, CostNoLeaseBesideZLocks) {
   sim::Server server;
   const mcl::MemcachedClient client(server.address());
