@@ -3,10 +3,7 @@
 
 #include <pthread.h>
 
-#include <algorithm>
-#include <chrono>
 #include <condition_variable>
-#include <ctime>
 
 #include "clock.hpp"
 #include "mutex.hpp"
@@ -26,16 +23,8 @@ class ConditionVariable {
     pthread_cond_wait(condition_.native_handle(), mutex.native_handle());
   }
 
-  /// A system suspend prolongs the wait (see `max_sleep`).
   void wait_until(Mutex& mutex, Clock::time_point deadline) MCL_REQUIRES(mutex) {
-    using std::chrono::seconds;
-    constexpr Clock::duration longest_wait = std::chrono::days(1);  // avoids an overflow
-    // Read the timer's clock first, so that a pause between the two reads cannot prolong the wait.
-    const auto timer_now = std::chrono::steady_clock::now().time_since_epoch();
-    const auto now = Clock::now();
-    const auto end = timer_now + (std::clamp(deadline, now, now + longest_wait) - now);
-    const timespec time{.tv_sec = static_cast<std::time_t>(end / seconds(1)),
-                        .tv_nsec = static_cast<long>((end % seconds(1)).count())};
+    const timespec time = to_monotonic_time(deadline);
     pthread_cond_clockwait(condition_.native_handle(), mutex.native_handle(), CLOCK_MONOTONIC,
                            &time);
   }
