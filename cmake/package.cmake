@@ -1,7 +1,7 @@
 # Defines the .deb packages. examples/guide/install.md has the commands that build them.
 
-# Debian's libstdc++ is older than the compiler's, so the tool contains its own copy, and the library too.
-# Its symbols stay hidden from fmt and libmemcached, which load the system's libstdc++.
+# Debian's libstdc++ is older than the compiler's, so the tool links both it and our library statically.
+# These symbols stay hidden from fmt and libmemcached, which load the system's libstdc++.
 target_link_libraries(memcachedlock_cli PRIVATE $<TARGET_OBJECTS:memcachedlock> ${dependencies})
 target_link_options(memcachedlock_cli PRIVATE -static-libstdc++ LINKER:--as-needed,--exclude-libs,ALL)
 

@@ -15,7 +15,8 @@ namespace memcachedlock {
 /// A ConflictIf is accepted wherever a conflict's exception type is. The library cannot throw it,
 /// so with Transaction::outside, list a plain exception type first.
 ///
-/// A ZLock matches the error of a returned std::expected like a thrown exception. With
+/// A ZLock matches the error of a returned std::expected like a thrown exception of that type, so
+/// use a ConflictResult to look inside a std::variant or a std::exception_ptr. With
 /// Transaction::outside, a function that can return a conflict in this way causes InvalidOption.
 /// run_transaction() and LockedTransaction never examine a result.
 ///

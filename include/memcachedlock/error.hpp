@@ -68,7 +68,7 @@ class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
  public:
   using Error::Error;
   ~Unavailable() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::unavailable; }
+  ErrorCode code() const noexcept override { return ErrorCode::unavailable; }
 };
 
 /// Thrown when a server responds but cannot be used for the lock. The message says what to do.
@@ -87,7 +87,7 @@ class MEMCACHEDLOCK_EXPORT ServerError : public Error {
  public:
   using Error::Error;
   ~ServerError() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::server_error; }
+  ErrorCode code() const noexcept override { return ErrorCode::server_error; }
 };
 
 /// Thrown when clients use different server lists, or when one server name resolves to several
@@ -107,7 +107,7 @@ class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
   ServersDiffer(const std::string& what, std::string ours, std::string theirs, std::string key = {},
                 std::string server = {});
   ~ServersDiffer() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::servers_differ; }
+  ErrorCode code() const noexcept override { return ErrorCode::servers_differ; }
 
   /// Returns this client's server list, sorted.
   [[nodiscard]] const std::string& ours() const noexcept { return ours_; }
@@ -132,7 +132,7 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
   SlotsDiffer(const std::string& what, int ours, int theirs, std::string key = {},
               std::string server = {});
   ~SlotsDiffer() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::slots_differ; }
+  ErrorCode code() const noexcept override { return ErrorCode::slots_differ; }
 
   /// Returns the number of slots that this lock specified, or 0 for a shared lock.
   [[nodiscard]] int ours() const noexcept { return ours_; }
@@ -163,7 +163,7 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;
   ~WouldDeadlock() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::would_deadlock; }
+  ErrorCode code() const noexcept override { return ErrorCode::would_deadlock; }
 };
 
 /// Thrown when a lock was lost before the work under it finished, so another holder may have run
@@ -181,7 +181,7 @@ class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;
   ~LeaseLost() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::lease_lost; }
+  ErrorCode code() const noexcept override { return ErrorCode::lease_lost; }
 };
 
 /// Thrown when a key is empty or is not valid for the call.
@@ -195,7 +195,7 @@ class MEMCACHEDLOCK_EXPORT InvalidKey : public Error {
  public:
   using Error::Error;
   ~InvalidKey() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_key; }
+  ErrorCode code() const noexcept override { return ErrorCode::invalid_key; }
 };
 
 /// Thrown when a server list is malformed, or a server is not in the client's list. The message
@@ -204,7 +204,7 @@ class MEMCACHEDLOCK_EXPORT InvalidServers : public Error {
  public:
   using Error::Error;
   ~InvalidServers() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_servers; }
+  ErrorCode code() const noexcept override { return ErrorCode::invalid_servers; }
 };
 
 /// Thrown when an option is out of range. The message names the option and its range.
@@ -212,7 +212,7 @@ class MEMCACHEDLOCK_EXPORT InvalidOption : public Error {
  public:
   using Error::Error;
   ~InvalidOption() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::invalid_option; }
+  ErrorCode code() const noexcept override { return ErrorCode::invalid_option; }
 };
 
 /// Thrown when a lock is not acquired within the wait timeout or before the deadline.
@@ -223,7 +223,7 @@ class MEMCACHEDLOCK_EXPORT TimedOut : public Error {
  public:
   using Error::Error;
   ~TimedOut() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::timed_out; }
+  ErrorCode code() const noexcept override { return ErrorCode::timed_out; }
 };
 
 /// Thrown immediately when this process already has LockOptions::max_pending calls for the key
@@ -234,7 +234,7 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
  public:
   using TimedOut::TimedOut;
   ~Overloaded() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::overloaded; }
+  ErrorCode code() const noexcept override { return ErrorCode::overloaded; }
 };
 
 /// Thrown when a wait times out while the restart guard is blocking the lock.
@@ -250,9 +250,7 @@ class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
  public:
   using TimedOut::TimedOut;
   ~RestartGuardTimeout() override;
-  [[nodiscard]] ErrorCode code() const noexcept override {
-    return ErrorCode::restart_guard_timeout;
-  }
+  ErrorCode code() const noexcept override { return ErrorCode::restart_guard_timeout; }
 };
 
 /// Thrown when the wait for a lock is canceled, or when move_servers() is stopped.
@@ -263,7 +261,7 @@ class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:
   using Error::Error;
   ~Cancelled() override;
-  [[nodiscard]] ErrorCode code() const noexcept override { return ErrorCode::cancelled; }
+  ErrorCode code() const noexcept override { return ErrorCode::cancelled; }
 };
 
 /// @cond

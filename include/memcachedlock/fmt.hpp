@@ -12,7 +12,7 @@
 #include "memcachedlock/detail/formatter.hpp"
 
 /// @cond
-// All parameters remain open, so that any formatter of the application is more specialized.
+// All parameters remain open, so that an application's formatter for `char` is more specialized.
 template <memcachedlock::detail::Formattable T, std::same_as<char> Char, class Enable>
 struct fmt::formatter<T, Char, Enable>
     : memcachedlock::detail::Formatter<fmt::formatter<fmt::string_view>> {};

@@ -23,8 +23,9 @@ namespace memcachedlock {
 ///     memcachedlock::with_zlock<Conflict>(key_fn, std::bind_front(&Pages::add_hit, this));
 /// @endcode
 /// It behaves like std::function, and also provides with_stop(), with_deadline() and try_call() as
-/// Locked does. Copies of the object share a wrapped function that is move-only. Several threads
-/// may call the object concurrently if the wrapped function is thread-safe.
+/// Locked does. Copies of the object share a wrapped function that is move-only. (A class with a
+/// container of move-only elements must delete its copy constructor to count as such.) Several
+/// threads may call the object concurrently if the wrapped function is thread-safe.
 ///
 /// If a member function is overloaded or a template, wrap a lambda such as
 /// `[this](const std::string& page) { return add_hit(page); }`. Wrappers ignore default arguments,

@@ -53,7 +53,7 @@ struct Formatter : Base {
 }  // namespace memcachedlock::detail
 
 /// @cond
-// `Char` remains a parameter, so that any formatter of the application is more specialized.
+// `Char` remains a parameter, so that an application's formatter for `char` is more specialized.
 template <memcachedlock::detail::Formattable T, std::same_as<char> Char>
 struct std::formatter<T, Char>
     : memcachedlock::detail::Formatter<std::formatter<std::string_view>> {};

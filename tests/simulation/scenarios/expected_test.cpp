@@ -67,6 +67,13 @@ TEST_F(ExpectedConflict, ReturnsTheFirstValueOrTheLastConflict) {
   EXPECT_EQ(succeed_from(4).error().code, 3);
 }
 
+TEST_F(ExpectedConflict, MayBeConstAndMoveOnly) {
+  using Result = const std::expected<std::unique_ptr<int>, Conflict>;
+  int attempts = 0;
+  const auto fail = [&]() -> Result { return std::unexpected(Conflict{++attempts}); };
+  EXPECT_EQ(mcl::with_zlock<Conflict>(client, "key", fail)().error().code, 3);
+}
+
 TEST_F(ExpectedConflict, IsRejectedInAnOuterTransaction) {
   const mcl::ZLockOptions outside{.transaction = mcl::Transaction::outside};
   const auto may_conflict = [] { return std::expected<int, Conflict>(1); };

@@ -7,6 +7,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <expected>
 #include <functional>
 #include <string>
 #include <type_traits>
@@ -20,6 +21,18 @@ namespace memcachedlock::detail {
 
 template <class ConflictType, auto predicate>
 struct ExceptionMatcher {
+  /// Whether the `catch` clauses below would catch an `E`.
+  template <class E>
+  static constexpr bool can_match =
+      std::is_convertible_v<const E*, const std::remove_reference_t<ConflictType>*> ||
+      (std::is_pointer_v<E> && std::is_pointer_v<ConflictType> &&
+       std::is_convertible_v<E, ConflictType>);
+  template <class E>
+  static bool matches([[maybe_unused]] const E& error) {
+    if constexpr (can_match<E>)
+      return static_cast<bool>(std::invoke(predicate, static_cast<const ConflictType&>(error)));
+    return false;
+  }
   static bool matches_current_exception() {
     try {
       throw;
@@ -58,6 +71,9 @@ struct ConflictMatcher<ConflictIf<ConflictType, predicate>>
 };
 template <auto predicate>
 struct ConflictMatcher<ConflictResult<predicate>> {
+  template <class E>
+  static constexpr bool can_match = false;
+  static bool matches(const auto& /*error*/) { return false; }
   static bool matches_current_exception() { return false; }
   template <class Call, class OnConflict, class Result = std::invoke_result_t<const Call&>>
   static Result call_and_detect(const Call& call, const OnConflict& on_conflict) {
@@ -68,15 +84,22 @@ struct ConflictMatcher<ConflictResult<predicate>> {
         predicate_takes_result,
         "memcachedlock: the predicate of a ConflictResult must take the function's result");
     if constexpr (predicate_takes_result) {
-      Result result = call();
+      std::remove_cv_t<Result> result = call();
       if (std::invoke(predicate, std::as_const(result))) on_conflict();
-      return static_cast<Result&&>(result);
+      return static_cast<std::remove_cv_t<Result>&&>(result);
     }
   }
   using ExceptionToThrow = void;
 };
 template <class ConflictType, class... Others>
 struct ConflictMatcher<AnyOf<ConflictType, Others...>> {
+  template <class E>
+  static constexpr bool can_match = (ConflictMatcher<Others>::template can_match<E> || ... ||
+                                     ConflictMatcher<ConflictType>::template can_match<E>);
+  static bool matches(const auto& error) {
+    return (ConflictMatcher<ConflictType>::matches(error) || ... ||
+            ConflictMatcher<Others>::matches(error));
+  }
   static bool matches_current_exception() {
     return ConflictMatcher<ConflictType>::matches_current_exception() ||
            (ConflictMatcher<Others>::matches_current_exception() || ...);
@@ -92,6 +115,24 @@ struct ConflictMatcher<AnyOf<ConflictType, Others...>> {
   }
   using ExceptionToThrow = typename ConflictMatcher<ConflictType>::ExceptionToThrow;
 };
+
+template <class Conflicts>
+inline constexpr auto has_conflict_as_error = [](const auto& result) {
+  return !result.has_value() && ConflictMatcher<Conflicts>::matches(result.error());
+};
+template <class Conflicts, class T, class E>
+  requires ConflictMatcher<Conflicts>::template
+can_match<E> AnyOf<Conflicts, ConflictResult<has_conflict_as_error<Conflicts>>>
+add_returned_conflicts(const std::expected<T, E>* result);
+template <class Conflicts>
+Conflicts add_returned_conflicts(const volatile void* result);
+
+/// The conflicts that a ZLock detects in a function that returns `Result`, including the matching
+/// errors of a std::expected. A transaction must not use this list, because it has committed by the
+/// time that the result is examined.
+template <class Result, class... ConflictErrors>
+using ZLockConflicts = decltype(detail::add_returned_conflicts<AnyOf<ConflictErrors...>>(
+    std::declval<std::decay_t<Result>*>()));
 
 template <class Conflict>
 constexpr bool has_conflict_result = false;

@@ -29,7 +29,6 @@
 #include "memcachedlock/detail/calls/lock_ref.hpp"
 #include "memcachedlock/detail/calls/outer_attempt.hpp"
 #include "memcachedlock/detail/calls/repeated_call.hpp"
-#include "memcachedlock/detail/calls/returned_conflict.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/observer.hpp"
