@@ -32,5 +32,7 @@ findings() {
     while read -r line check file; do echo "$line $check $(realpath --relative-to=. "$file")"; done | sort -u |
     while read -r line check file; do echo "$file [$check] $(sed -n "${line}s/^ *//p" "$file")"; done | sort
 }
-new=$(findings | comm -23 - <(sort tests/lint/older_findings.txt))
+# These checks only ask for newer spellings, and most tests predate them.
+restyles_a_test='^(tests|examples)/[^ ]* \[[a-z]*-(use-ranges|use-starts-ends-with|container-contains)\]'
+new=$(findings | sed -E "\%$restyles_a_test%d" | comm -23 - <(sort tests/lint/older_findings.txt))
 [ -z "$new" ] || { printf '%s\n' "$new" "$log explains these findings"; exit 1; }

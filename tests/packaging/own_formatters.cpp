@@ -18,9 +18,8 @@ template <>
 struct std::formatter<memcachedlock::FencingToken> : Own<std::formatter<std::string_view>> {};
 template <>
 struct fmt::formatter<memcachedlock::FencingToken> : Own<fmt::formatter<fmt::string_view>> {};
-template <ScopedEnum Enum>
-struct std::formatter<Enum> : Own<std::formatter<std::string_view>> {
-};  // NOLINT(*-std-namespace-modification)
+template <ScopedEnum Enum>  // NOLINTNEXTLINE(*-std-namespace-modification)
+struct std::formatter<Enum> : Own<std::formatter<std::string_view>> {};
 template <class Enum>
 struct fmt::formatter<Enum, char, std::enable_if_t<ScopedEnum<Enum>>>
     : Own<fmt::formatter<fmt::string_view>> {};

@@ -55,6 +55,6 @@ struct Formatter : Base {
 /// @cond
 // `Char` remains a parameter, so that an application's formatter for `char` is more specialized.
 template <memcachedlock::detail::Formattable T, std::same_as<char> Char>
-struct std::formatter<T, Char>
+struct std::formatter<T, Char>  // NOLINT(*-std-namespace-modification)
     : memcachedlock::detail::Formatter<std::formatter<std::string_view>> {};
 /// @endcond

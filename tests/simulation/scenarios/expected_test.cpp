@@ -1,6 +1,7 @@
 // A ZLock matches the error of a returned std::expected as it would match a thrown one.
 #include <expected>
 #include <memory>
+#include <tuple>
 
 #include "scenario.hpp"
 
@@ -77,7 +78,7 @@ TEST_F(ExpectedConflict, MayBeConstAndMoveOnly) {
 TEST_F(ExpectedConflict, IsRejectedInAnOuterTransaction) {
   const mcl::ZLockOptions outside{.transaction = mcl::Transaction::outside};
   const auto may_conflict = [] { return std::expected<int, Conflict>(1); };
-  EXPECT_THROW((void)mcl::with_zlock<Conflict>(client, "key", may_conflict, outside)(),
+  EXPECT_THROW(std::ignore = mcl::with_zlock<Conflict>(client, "key", may_conflict, outside)(),
                mcl::InvalidOption);
   const auto cannot_conflict = [] { return std::expected<int, int>(1); };
   EXPECT_EQ(mcl::with_zlock<Conflict>(client, "key", cannot_conflict, outside)(), 1);

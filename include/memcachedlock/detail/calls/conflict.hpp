@@ -21,6 +21,7 @@ namespace memcachedlock::detail {
 
 template <class ConflictType, auto predicate>
 struct ExceptionMatcher {
+  using ExceptionToThrow = void;
   /// Whether the `catch` clauses below would catch an `E`.
   template <class E>
   static constexpr bool can_match =
@@ -54,27 +55,21 @@ struct ExceptionMatcher {
   }
 };
 
-struct MatchAnyError {
-  bool operator()(const auto& /*error*/) const noexcept { return true; }
-};
+inline constexpr auto match_any_error = [](const auto& /*error*/) { return true; };
 
 /// Detects one kind of conflict. `ExceptionToThrow` is the type that the library throws when it has
 /// to report a conflict itself, or void if the matcher has no such type.
 template <class ConflictType>
-struct ConflictMatcher : ExceptionMatcher<ConflictType, MatchAnyError{}> {
+struct ConflictMatcher : ExceptionMatcher<ConflictType, match_any_error> {
   using ExceptionToThrow = ConflictType;
 };
 template <class ConflictType, auto predicate>
 struct ConflictMatcher<ConflictIf<ConflictType, predicate>>
-    : ExceptionMatcher<ConflictType, predicate> {
-  using ExceptionToThrow = void;
-};
+    : ExceptionMatcher<ConflictType, predicate> {};
+/// The base class matches nothing, because a ConflictResult is never thrown or returned.
 template <auto predicate>
-struct ConflictMatcher<ConflictResult<predicate>> {
-  template <class E>
-  static constexpr bool can_match = false;
-  static bool matches(const auto& /*error*/) { return false; }
-  static bool matches_current_exception() { return false; }
+struct ConflictMatcher<ConflictResult<predicate>>
+    : ExceptionMatcher<ConflictResult<predicate>, match_any_error> {
   template <class Call, class OnConflict, class Result = std::invoke_result_t<const Call&>>
   static Result call_and_detect(const Call& call, const OnConflict& on_conflict) {
     using ConstResultRef = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
@@ -89,7 +84,6 @@ struct ConflictMatcher<ConflictResult<predicate>> {
       return static_cast<std::remove_cv_t<Result>&&>(result);
     }
   }
-  using ExceptionToThrow = void;
 };
 template <class ConflictType, class... Others>
 struct ConflictMatcher<AnyOf<ConflictType, Others...>> {
@@ -121,9 +115,9 @@ inline constexpr auto has_conflict_as_error = [](const auto& result) {
   return !result.has_value() && ConflictMatcher<Conflicts>::matches(result.error());
 };
 template <class Conflicts, class T, class E>
-  requires ConflictMatcher<Conflicts>::template
-can_match<E> AnyOf<Conflicts, ConflictResult<has_conflict_as_error<Conflicts>>>
-add_returned_conflicts(const std::expected<T, E>* result);
+  requires(ConflictMatcher<Conflicts>::template can_match<E>)
+AnyOf<Conflicts, ConflictResult<has_conflict_as_error<Conflicts>>> add_returned_conflicts(
+    const std::expected<T, E>* result);
 template <class Conflicts>
 Conflicts add_returned_conflicts(const volatile void* result);
 

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <algorithm>
+#include <ranges>
 #include <span>
 #include <vector>
 
@@ -68,14 +69,14 @@ class RecordStore {
   [[nodiscard]] bool allows_write_behind_read() const noexcept {
     return !options_.best_effort && options_.protocol == Protocol::text;
   }
-  /// Returns how many of `elements` fit into one request, given the key of each.
-  template <class Elements, class KeyOf>
-  [[nodiscard]] std::size_t batch_size(const Elements& elements, const KeyOf& key_of) const {
-    if (!allows_large_batches()) return max_locks_per_request;
+  /// Splits `elements` into chunks that fit into one request, given the key of each element.
+  [[nodiscard]] auto batches(auto& elements, const auto& key_of, bool may_be_large = true) const {
+    if (!may_be_large || !allows_large_batches())
+      return std::views::chunk(elements, max_locks_per_request);
     double largest_share = 1.0 / Connection::max_keys;
     for (const auto& element : elements)
       largest_share = std::max(largest_share, batch_share(key_of(element).item()));
-    return static_cast<std::size_t>(1 / largest_share);
+    return std::views::chunk(elements, static_cast<std::ptrdiff_t>(1 / largest_share));
   }
 
   /// Performs the write, and returns the lock's item and the server metadata as they are afterward.
