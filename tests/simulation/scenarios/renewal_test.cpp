@@ -31,9 +31,12 @@ TEST_F(Renewal, IsTheDefaultOfLocksAndWrappers) {
   EXPECT_TRUE(lock.owns_lock() && reentrant.owns_lock() && set.owns_lock() && majority.owns_lock());
 }
 
-TEST_F(Renewal, IsOffForAPositionalTimeoutAndAZLock) {
-  EXPECT_THROW(mcl::with_lock(client, "key", work_for_two_minutes, 30s)(), mcl::LeaseLost);
-  EXPECT_THROW(mcl::with_rlock(client, "key", work_for_two_minutes, 30s, 50ms)(), mcl::LeaseLost);
+TEST_F(Renewal, IsOnWithAPositionalTimeout) {
+  EXPECT_NO_THROW(mcl::with_lock(client, "key", work_for_two_minutes, 30s)());
+  EXPECT_NO_THROW(mcl::with_rlock(client, "key", work_for_two_minutes, 30s, 50ms)());
+}
+
+TEST_F(Renewal, IsOffForAZLock) {
   mcl::with_zlock<Conflict>(client, "key", [](const mcl::Lease& lease) {
     work_for_two_minutes();
     EXPECT_FALSE(lease.owns_lock());
