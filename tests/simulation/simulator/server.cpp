@@ -135,6 +135,8 @@ void Server::backdate_first_metadata(const std::string& item) {
   value.replace(start, value.find(' ', start) - start, std::to_string(now - 2));
 }
 
+void Server::fill_memory() { store_->fill_memory(); }
+
 void Server::hide_settings() { store_->hide_settings(); }
 
 void Server::evict(const std::string& item) {

@@ -71,6 +71,8 @@ class Server {
   bool is_full = false;
   /// Refuses `stats settings` until the next start, as some managed services do.
   void hide_settings();
+  /// Stores nothing until the next start, as a full server with -M does.
+  void fill_memory();
   /// Evicts an item, which by default belongs to another application.
   void evict(const std::string& item = {});
   /// Flushes all other items, because `flush_all` can miss an item that was just used.

@@ -55,6 +55,10 @@ class LeaseRenewal {
     return ttl_limited_lease_end_;
   }
 
+  /// Whether the last write left the record unchanged. No other client has interfered then, so the
+  /// server has dropped the write, which a full one does without a response.
+  [[nodiscard]] bool was_write_dropped() const noexcept { return was_write_dropped_; }
+
   [[nodiscard]] HeldEntry& entry() const noexcept { return *held_entry_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_length_; }
   [[nodiscard]] bool is_reservation() const noexcept { return is_reservation_; }
@@ -83,6 +87,7 @@ class LeaseRenewal {
   bool was_last_request_rewrite_ = false;
   // Whether the last response showed that memcached had applied the renewal.
   bool was_write_visible_ = false;
+  bool was_write_dropped_ = false;
   // The record that the last rewrite sent.
   Record sent_record_;
   // The value that the last request wrote to the entry's renewal counter (Entry::count), or 0 if

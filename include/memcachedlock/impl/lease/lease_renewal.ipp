@@ -141,6 +141,7 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Sn
   held_entry.cache_generation.incarnation = snapshot.incarnation;
   const std::int64_t end =
       was_last_request_rewrite_ ? sent_record_.find(held_entry.acquisition_id)->end : snapshot.end;
+  was_write_dropped_ = was_request_a_write && snapshot.lock->cas.id == held_entry.cas.id;
   held_entry.cas = snapshot.lock->cas;
   held_entry.record = *std::move(record);
   held_entry.lock->stats.note_record_size(held_entry.record);

@@ -57,6 +57,8 @@ class Store {
   void count(const std::string& counter) { ++counters_.at(counter); }
   void reset_statistics();
   void hide_settings() { shows_settings_ = false; }
+  /// Makes all later writes fail, as at a full server with -M.
+  void fill_memory() { is_full_ = true; }
   /// Returns the response to `stats GROUP`. An empty result means that the command is rejected.
   [[nodiscard]] std::map<std::string, std::string> statistics(
       std::string_view stats_group = {}) const;
@@ -72,6 +74,7 @@ class Store {
   // there has been no flush. memcached measures it on a clock that shows the uptime plus 60 s.
   std::int64_t oldest_setting_ = 0;
   bool shows_settings_ = true;
+  bool is_full_ = false;
   std::map<std::string, Item> items_;
   std::map<std::string, std::uint64_t> counters_;
 };

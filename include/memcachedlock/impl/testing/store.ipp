@@ -21,6 +21,7 @@ Item* Store::peek(const std::string& key) {
 }
 
 StoreResult Store::write(Write request) {
+  if (is_full_) return StoreResult::not_stored;
   count("cmd_set");
   Item* const item = peek(request.key);
   switch (request.verb) {
