@@ -27,7 +27,8 @@ struct Diagnosis {
   /// the latest restart or flush do not count.
   std::optional<std::chrono::milliseconds> epoch_age;
   /// Whether the server reports its settings, which some managed services do not. If false,
-  /// `compare_and_swap`, `evicts`, `allows_flush`, `is_proxy` and needs_login() are meaningless.
+  /// `compare_and_swap`, `evicts`, `allows_flush`, `moves_pages`, `is_proxy` and needs_login() are
+  /// meaningless.
   bool tells_settings = true;
 
   /// Whether compare-and-swap is enabled. Locks require it, so do not run memcached with `-C`.
@@ -44,7 +45,10 @@ struct Diagnosis {
   std::uint64_t connections = 0;       ///< The number of open connections.
   std::uint64_t most_connections = 0;  ///< The connection limit (`-c`), or 0 if unknown.
   bool allows_flush = false;           ///< Whether `flush_all` is enabled. `-F` disables it.
-  bool is_proxy = false;               ///< Whether the server runs memcached's built-in proxy.
+  bool has_extstore = false;  ///< Whether the server moves items to disk, where it can drop them.
+  /// Whether the server moves memory between slab classes. `-o slab_automove=0` disables that.
+  bool moves_pages = false;
+  bool is_proxy = false;  ///< Whether the server runs memcached's built-in proxy.
 
   /// The server list that is stored on this server. It is `OLD > NEW` during a server list change,
   /// and empty if no list has been stored yet.

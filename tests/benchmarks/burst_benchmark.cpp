@@ -133,7 +133,7 @@ void check_balances(const LocalPostgres& database, std::span<const Schedule> sch
 void report(const LocalPostgres& database, const Side& side, std::ostream& json) {
   query(database, "TRUNCATE accounts; INSERT INTO accounts SELECT generate_series(0, " +
                       std::to_string(other_rows) + "), 0; ANALYZE accounts");
-  const LocalServer server({"-M", "-t1"});
+  const LocalServer server({"-M", "-F", "-t1"});
   const auto begin = Clock::now() + warm_up;
   const Stream others{begin - warm_up, warm_up + whole_length, others_per_second, 1, other_rows};
   const Stream burst{begin + before_burst, burst_length, burst_per_second, burst_row, burst_row};

@@ -158,7 +158,7 @@ void compare(const std::string& title, const std::vector<Contestant>& all) {
 
 void compare_threads(int threads, std::chrono::microseconds delay) {
   const bool is_delayed = delay != 0us;
-  const LocalServer server({"-M"});
+  const LocalServer server({"-M", "-F"});
   std::deque<DelayLine> lines;
   const auto through_line = [&](int port) {
     return is_delayed ? lines.emplace_back(port, delay).port() : port;
@@ -175,7 +175,7 @@ void compare_threads(int threads, std::chrono::microseconds delay) {
 }
 
 void compare_best_effort(int threads) {
-  const LocalServer server({"-M"});
+  const LocalServer server({"-M", "-F"});
   const LocalProxy proxy(ProxyKind::twemproxy);
   const std::vector<std::pair<std::string, mcl::MemcachedClient>> clients{
       {"default", client_at(server.port())},
@@ -192,9 +192,9 @@ void compare_best_effort(int threads) {
 
 void compare_tls() {
   const Certificates certificates;
-  const LocalServer plain({"-M"});
+  const LocalServer plain({"-M", "-F"});
   auto arguments = certificates.arguments();
-  arguments.emplace_back("-M");
+  arguments.insert(arguments.end(), {"-M", "-F"});
   const LocalServer server(arguments);
   const auto inside = client_at(server.port(), certificates.of_client());
   std::vector<Contestant> all{unlocking("lock() + unlock(), plain", 1, client_at(plain.port())),

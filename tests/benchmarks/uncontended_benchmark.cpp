@@ -64,9 +64,9 @@ void compare(const char* title, const std::string& address, std::vector<Method> 
 }  // namespace
 
 int main() {
-  const LocalServer server({"-M"});
-  const std::array<LocalServer, 3> three{LocalServer({"-M"}), LocalServer({"-M"}),
-                                         LocalServer({"-M"})};
+  const LocalServer server({"-M", "-F"});
+  const std::array<LocalServer, 3> three{LocalServer({"-M", "-F"}), LocalServer({"-M", "-F"}),
+                                         LocalServer({"-M", "-F"})};
   const std::string list = three[0].address() + "," + three[1].address() + "," + three[2].address();
   mcl::MajorityLock majority(patient_client(list, {.restart_window = 0s}), new_key(),
                              {.timeout = 5s});

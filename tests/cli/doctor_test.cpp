@@ -225,13 +225,10 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   EXPECT_EQ(full.status, 2);
 }
 
-/// Checks that `doctor` passes a server that reports this version and setting, and returns its
-/// notes.
-std::string notes_for(const std::string& version, const std::string& setting,
-                      const std::string& mode = "--best-effort=off") {
-  const LocalServer server({"-M"});
-  FaultProxy proxy(server.port());
-  proxy.follow([&](std::string& request) {
+/// Makes the server behind the proxy report this version and this setting or counter.
+void report_through(FaultProxy& proxy, const LocalServer& server, const std::string& version,
+                    const std::string& setting) {
+  proxy.follow([=, &server](std::string& request) {
     if (!request.starts_with("stats")) return std::string();
     std::string response = server.ask(request.substr(0, request.find('\r')), "END\r\n");
     request.clear();
@@ -242,6 +239,57 @@ std::string notes_for(const std::string& version, const std::string& setting,
     }
     return response;
   });
+}
+
+Ended doctor_for(const std::string& version, const std::string& setting) {
+  const LocalServer server({"-M", "-F"});
+  FaultProxy proxy(server.port());
+  report_through(proxy, server, version, setting);
+  return run_at(proxy.address(), {"doctor"});
+}
+
+TEST(DoctorWarnings, NameThePageMoverOfAnOldServerWithoutFailing) {
+  const char* const advice = "-o slab_automove=0";
+  EXPECT_TRUE(eventually([&] {  // A busy machine can cause a warning about latency.
+    const Ended ended = doctor_for("1.6.33", "slab_automove 1");
+    return ended.status == 0 && contains(ended.output, advice);
+  }));
+  EXPECT_FALSE(contains(doctor_for("1.6.34", "slab_automove 1").output, advice));
+  EXPECT_FALSE(contains(doctor_for("1.6.33", "slab_automove 0").output, advice));
+}
+
+TEST(DoctorWarnings, NameExtstore) {
+  const Ended ended = doctor_for("1.6.38", "extstore_objects_evicted 0");
+  EXPECT_EQ(ended.status, 1);
+  EXPECT_TRUE(contains(ended.output, "without ext_path"));
+}
+
+TEST(Extstore, IsCheckedWithEachGrantForItemsThatCompactionHasDropped) {
+  for (const std::string counter : {"extstore_compact_lost", "extstore_compact_skipped"}) {
+    const LocalServer server({"-M", "-F"});
+    std::atomic<int> dropped = 0;
+    FaultProxy proxy(server.port());
+    proxy.follow([&](std::string& request) {
+      if (request != "stats\r\n") return std::string();
+      request.clear();
+      return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n{}", counter,
+                         dropped.load(), server.ask("stats", "END\r\n"));
+    });
+    memcachedlock::Lock lock(patient_client(proxy.address(), {.restart_window = 0s}), "key");
+    lock.lock();
+    lock.unlock();
+    dropped = 1;
+    EXPECT_THROW(lock.lock(), memcachedlock::ServerError) << counter;
+  }
+}
+
+/// Checks that `doctor` passes a server that reports this version and setting, and returns its
+/// notes.
+std::string notes_for(const std::string& version, const std::string& setting,
+                      const std::string& mode = "--best-effort=off") {
+  const LocalServer server({"-M", "-F"});
+  FaultProxy proxy(server.port());
+  report_through(proxy, server, version, setting);
 
   Ended ended;
   EXPECT_TRUE(eventually([&] {  // A busy machine can cause a warning about latency.
@@ -257,12 +305,10 @@ std::string notes_for(const std::string& version, const std::string& setting,
   return notes;
 }
 
-TEST(DoctorNotes, RecommendDisablingFlushesThatClientsCanMiss) {
-  EXPECT_TRUE(contains(notes_for("1.6.25", "flush_enabled yes"), "with -F"));
+TEST(DoctorNotes, RecommendDisablingFlushes) {
+  EXPECT_TRUE(contains(notes_for("1.6.18", "flush_enabled yes"), "throughput; start memcached with -F"));
   EXPECT_EQ(notes_for("1.6.25", "flush_enabled no"), "");
   EXPECT_EQ(notes_for("1.6.25", "flush_enabled yes", "--best-effort"), "");
-  for (const char* const version : {"1.6.9", "1.6.24"})
-    EXPECT_EQ(notes_for(version, "flush_enabled yes"), "");
 }
 
 TEST(DoctorNotes, RecommendUpgradingAProxyThatMisreadsBatches) {

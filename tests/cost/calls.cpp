@@ -57,7 +57,7 @@ extern "C" [[gnu::noinline]] void measured(const std::function<void()>& call, in
 
 int main(int argc, char** argv) {
   if (argc < 2) return 2;
-  const LocalServer server({"-M"});
+  const LocalServer server({"-M", "-F"});
   constexpr std::chrono::seconds patience{30};
   const mcl::MemcachedClient client(server.address(),
                                     {.connect_timeout = patience,

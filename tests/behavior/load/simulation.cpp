@@ -54,7 +54,7 @@ class Simulation {
   void start_server() {
     const bool is_stock = situation_.flags == Situation::Flags::stock;
     sim::Server& server = servers_.emplace_back(
-        sim::ServerOptions{.allows_evictions = is_stock, .reports_flush_disabled = !is_stock});
+        sim::ServerOptions{.allows_evictions = is_stock});
     if (situation_.distance == Situation::Distance::far) server.host().lag = far_round_trip;
     if (situation_.fault == Fault::late)
       server.before_response = [this] { delay_some_responses(); };

@@ -329,5 +329,23 @@ TEST_F(EvictionCheck, IsSkippedAtAServerThatCannotEvict) {
   EXPECT_EQ(checks_during(dedicated, call), 0);
 }
 
+TEST(FlushableServer, DoesNotGrantARunningClientAFlushedLockIfTheMetadataSurvives) {
+  sim::Server server({.reports_flush_enabled = true});
+  mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+  for (const sim::Time pause : {2s, 100s}) {  // The next periodic check is then 20 s away.
+    const std::lock_guard held(lock);
+    sim::sleep(pause);
+  }
+  const sim::Process holder([&] {
+    mcl::with_lock(mcl::MemcachedClient(server.address()), "key", [] { sim::sleep(10s); })();
+  });
+  sim::await([&] { return !server.get("memcachedlock:key").empty(); });
+  sim::sleep(10ms);
+  holder.pause();
+  server.flush_except("memcachedlock:^server");
+  EXPECT_FALSE(lock.try_lock());
+  holder.kill();
+}
+
 }  // namespace
 }  // namespace evicting_server_test

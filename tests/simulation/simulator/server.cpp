@@ -35,7 +35,8 @@ void Server::start() {
       .time = host_.clock.since_1970() / 1s,
       .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
       .initial_uptime = store_ == nullptr && !options_.is_new ? 60 : 0,
-      .allows_evictions = options_.allows_evictions});
+      .allows_evictions = options_.allows_evictions,
+      .reports_flush_enabled = options_.reports_flush_enabled});
   const auto listener = std::make_shared<TcpSocket>(host_);
   const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
   if (listener->bind(local) != 0) fail("{} is in use", address());
@@ -116,12 +117,7 @@ std::string Server::execute(memcachedlock::model::Session& session, std::string&
       sleep(between(faults.shortest, faults.longest));
     }
   }
-  std::string output = session.take_output();
-  if (options_.reports_flush_disabled) {
-    const std::size_t settings = output.find("STAT evictions o");  // "on" or "off"
-    if (settings != std::string::npos) output.insert(settings, "STAT flush_enabled no\r\n");
-  }
-  return output;
+  return session.take_output();
 }
 
 void Server::backdate_first_metadata(const std::string& item) {

@@ -30,8 +30,8 @@ struct ServerOptions {
   /// Otherwise its first metadata is backdated, so that the restart pause is already over.
   bool is_unused = is_new;
   bool allows_evictions = false;  ///< It runs without -M.
-  /// `stats settings` reports -F, in the text protocol only. A scenario can still flush the server.
-  bool reports_flush_disabled = false;
+  /// `stats settings` reports a server without -F. A scenario can flush the server in any case.
+  bool reports_flush_enabled = allows_evictions;
 };
 
 /// Starts in the constructor. It speaks the text and the binary protocol.

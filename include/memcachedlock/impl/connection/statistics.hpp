@@ -15,6 +15,7 @@ namespace memcachedlock::detail {
 using Statistics = std::map<std::string, std::string, std::less<>>;
 
 [[nodiscard]] std::uint64_t count_evictions(const Statistics& stats);
+[[nodiscard]] bool uses_extstore(const Statistics& stats);
 
 /// Sets the fields of `reading` that the server reports. Throws Failure if the server is a proxy or
 /// its clock is unusable.

@@ -10,12 +10,15 @@ namespace memcachedlock::detail {
 
 std::uint64_t count_evictions(const Statistics& stats) {
   std::uint64_t count = 0;
-  // With extstore, memcached drops the oldest items on disk even if it runs with -M.
-  for (const char* const name : {"evictions", "extstore_objects_evicted"}) {
+  // With extstore, memcached drops items on disk even if it runs with -M.
+  for (const char* const name : {"evictions", "extstore_objects_evicted", "extstore_compact_lost",
+                                 "extstore_compact_skipped"}) {
     if (stats.contains(name)) count += parse_number<std::uint64_t>(stats.at(name)).value_or(0);
   }
   return count;
 }
+
+bool uses_extstore(const Statistics& stats) { return stats.contains("extstore_objects_evicted"); }
 
 void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   const auto numeric_stat = [&](const char* name) {
@@ -41,6 +44,7 @@ void fill_in_from_statistics(ClockReading& reading, const Statistics& stats) {
   reading.uptime = numeric_stat("uptime");
   reading.pid = numeric_stat("pid");
   reading.has_evicted = count_evictions(stats) > 0;
+  reading.has_extstore = uses_extstore(stats);
   if (stats.contains("cmd_flush"))
     reading.flushes = static_cast<std::uint64_t>(numeric_stat("cmd_flush"));
   if (reading.time - reading.uptime <= expiry_in_the_past) {

@@ -13,7 +13,8 @@
 
 namespace memcachedlock::detail {
 
-/// Brings the ClockReader up to date, unless the server runs with -M. Thread-safe.
+/// Brings the ClockReader up to date, unless the server runs with -M -F and without extstore.
+/// Thread-safe.
 class EvictionCheck {
  public:
   /// Keeps references to its arguments.
@@ -21,12 +22,12 @@ class EvictionCheck {
                 ClockReader& clock_reader)
       : name_(name), options_(options), sender_(sender), clock_reader_(clock_reader) {}
 
-  /// Returns false if this run of memcached is known not to evict. Always returns false in
-  /// best-effort mode, where `incarnation` is 0. Sends no request.
+  /// Returns false if this run of memcached can neither evict items nor be flushed. Always returns
+  /// false in best-effort mode, where `incarnation` is 0. Sends no request.
   [[nodiscard]] bool may_drop_locks(std::uint64_t incarnation) const noexcept {
-    return incarnation != 0 && incarnation != non_evicting_incarnation_.load();
+    return incarnation != 0 && incarnation != lossless_incarnation_.load();
   }
-  /// Finds out whether this run of memcached can evict, unless that is known. Concurrent calls
+  /// Finds out whether this run of memcached can drop locks, unless that is known. Concurrent calls
   /// share a request. Throws Unavailable, ServerError.
   void learn_settings(std::uint64_t incarnation, const std::string& key);
   /// Makes sure that the client knows of all evictions and flushes before `time`. Shares a request
@@ -42,9 +43,9 @@ class EvictionCheck {
   RequestSender& sender_;
   ClockReader& clock_reader_;
   PerProcess<SingleFlight> single_flight_;
-  // The last incarnation whose settings were read, and the last one whose settings showed -M.
+  // The last incarnation whose settings were read, and the last one that cannot drop locks.
   std::atomic<std::uint64_t> known_incarnation_{0};
-  std::atomic<std::uint64_t> non_evicting_incarnation_{0};
+  std::atomic<std::uint64_t> lossless_incarnation_{0};
   std::atomic<Clock::time_point> retry_settings_at_{Clock::time_point::max()};
 };
 

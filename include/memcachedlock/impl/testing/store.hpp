@@ -21,8 +21,9 @@ struct StartupConfig {
   int pid = 1;
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
-  std::int64_t initial_uptime = 0;  ///< Initial uptime, in seconds.
-  bool allows_evictions = false;    ///< Whether `stats settings` reports a server without -M.
+  std::int64_t initial_uptime = 0;     ///< Initial uptime, in seconds.
+  bool allows_evictions = false;       ///< Whether `stats settings` reports a server without -M.
+  bool reports_flush_enabled = false;  ///< Whether it reports a server without -F.
 };
 
 enum class StorageVerb { set, add, replace, append, cas };

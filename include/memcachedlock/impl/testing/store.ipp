@@ -80,6 +80,7 @@ std::int64_t Store::uptime() const {
 std::map<std::string, std::string> Store::statistics(std::string_view stats_group) const {
   if (stats_group == "settings" && shows_settings_) {
     return {{"evictions", startup_.allows_evictions ? "on" : "off"},
+            {"flush_enabled", startup_.reports_flush_enabled ? "yes" : "no"},
             {"oldest", std::to_string(oldest_setting_)}};
   }
   if (!stats_group.empty()) return {};
