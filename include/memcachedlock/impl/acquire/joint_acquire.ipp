@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "../entry/cleanup_queue.hpp"
+#include "../entry/named_owner.hpp"
 #include "../entry/renewal_threads.hpp"
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
@@ -150,9 +151,17 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
 
 std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
     AttemptResult attempt) {
+  auto* const granted = std::get_if<Granted>(&attempt);
+  if (granted != nullptr && !granted->needs_no_other_server &&
+      !copy_token_to_first_server(first_server_grant_->first, *granted)) {
+    granted->remove_now();
+    release_at_first_server();
+    restart_at_server(nullptr);
+    return std::nullopt;
+  }
+
   // The lease at the first server must still be valid when the second server grants the lock.
   // Otherwise another client may have held the key between the two leases.
-  auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<SameServer>(attempt)) {
     if (first_server_grant_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();

@@ -3,6 +3,7 @@
 
 #include <optional>
 
+#include "held_entry.hpp"
 #include "home_servers.hpp"
 #include "pending_entry.hpp"
 
@@ -15,5 +16,11 @@ namespace memcachedlock::detail {
                                                                  const HomeServers& home_servers,
                                                                  const Record& record,
                                                                  const Snapshot& snapshot);
+
+/// During a server list change, stores a named owner's token from the key's new server at its old
+/// one too, where later members look for it if the change is reverted. Returns false if the entry
+/// there is gone, or if another member has just stored a different token. If the request fails,
+/// releases `second` and throws Unavailable or ServerError.
+[[nodiscard]] bool copy_token_to_first_server(Granted& first, Granted& second);
 
 }  // namespace memcachedlock::detail

@@ -5,6 +5,8 @@
 #include <span>
 #include <utility>
 
+#include "lock_item.hpp"
+
 namespace memcachedlock::detail {
 
 namespace {
@@ -60,6 +62,24 @@ std::optional<Response> finish_named_owner_acquire(PendingEntry& entry,
   }
   if (log_ops.empty()) return std::nullopt;
   return entry.append(std::move(log_ops));
+}
+
+bool copy_token_to_first_server(Granted& first, Granted& second) try {
+  const FencingToken token = second.named_owner_token();
+  if (!token || first.named_owner_token() || !first.lock->options.owner.is_named()) return true;
+
+  RecordWrite write{.key = &first.lock->key, .command = Command::append};
+  append_fence_op(write.log_ops, first.acquisition_id, token);
+  const Snapshot snapshot = first.lock.server().records().write_and_read(write);
+  auto record = parse_record(snapshot.lock);
+  if (!record || !record->holds(first.acquisition_id) || snapshot.incarnation != first.incarnation)
+    return false;
+  first.record = *std::move(record);
+  first.cas = snapshot.lock->cas;
+  return first.named_owner_token() == token;
+} catch (const std::exception&) {
+  second.remove_async();
+  throw;
 }
 
 }  // namespace memcachedlock::detail

@@ -63,6 +63,7 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   void repair_placement(RenewedEntry& renewed_entry, Server* server_without_entry,
                         std::chrono::milliseconds length);
   void add_entry_at_server(Server& second_home_server, RenewedEntry& existing_entry);
+  [[nodiscard]] bool try_to_add_entry(Server& second_home_server, RenewedEntry& existing_entry);
   [[nodiscard]] bool is_held_or_reserved() const;
   [[nodiscard]] bool is_lease_still_valid() const;
   [[nodiscard]] bool is_held_at(const Server& server);
@@ -72,7 +73,8 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   RenewedEntry first_entry_;
   Mutex mutex_{Mutex::joint_entries};  // Serializes adding and dropping entries.
   std::string placement_repair_error_ MCL_GUARDED_BY(mutex_);
-  std::atomic<bool> is_adding_entry_{false};
+  std::atomic<bool> is_adding_entry_{false};  // A RepairTask for that is scheduled or running.
+  std::atomic<int> additions_in_flight_{0};
 };
 
 }  // namespace memcachedlock::detail
