@@ -23,6 +23,7 @@ std::atomic<int> openssl_guard_count{0};
 std::atomic<int> authentications_in_progress{0};
 std::atomic<bool> is_process_exiting{false};
 thread_local bool is_this_thread_exiting = false;
+decltype(&OPENSSL_init_crypto) init_system_openssl = nullptr;
 
 void wait_until_zero(const std::atomic<int>& count) {
   while (count > 0) std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -49,6 +50,20 @@ void keep_sasl_initialized() {
   if (const auto sasl_init =
           reinterpret_cast<SaslClientInit>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
     sasl_init(nullptr);
+}
+
+/// SASL's plugins load and use the system's OpenSSL, even if the application has its own copy.
+void find_system_openssl() {
+  if (void* const library = dlopen("libcrypto.so.3", RTLD_LAZY | RTLD_NOLOAD))
+    init_system_openssl =
+        reinterpret_cast<decltype(init_system_openssl)>(dlsym(library, "OPENSSL_init_crypto"));
+}
+
+/// Initializes that copy without its exit handler. Returns false if it has been shut down, because
+/// another library had initialized it earlier.
+bool is_system_openssl_usable() {
+  return init_system_openssl == nullptr ||
+         init_system_openssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1;
 }
 
 [[noreturn]] void throw_process_exiting() {
@@ -95,12 +110,15 @@ SaslExitGuard::SaslExitGuard() {
   }
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, [] {
-    register_sasl_exit_handler();
     keep_sasl_initialized();
+    find_system_openssl();
+    register_sasl_exit_handler();
   });
   ++authentications_in_progress;
   // Check OpenSSL again, because its cleanup may have begun before our exit handler was registered.
-  if ((!is_process_exiting || is_this_thread_exiting) && OpenSslExitGuard().is_usable()) return;
+  if ((!is_process_exiting || is_this_thread_exiting) && OpenSslExitGuard().is_usable() &&
+      is_system_openssl_usable())
+    return;
   --authentications_in_progress;
   throw_process_exiting();
 }
