@@ -13,7 +13,7 @@ int main() {
 
   // By default, a running application gets no new lock for about 30 s after a restart.
   memcachedlock::Lock index(client, "index");
-  // The database checks the fencing token, so this lock only needs the 1.5 s restart pause.
+  // The database checks the fencing token, so this lock only needs the 2 s restart pause.
   memcachedlock::Lock order(client, "order/17",
                             {.restart_guard = memcachedlock::RestartGuard::pause});
 

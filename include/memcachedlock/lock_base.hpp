@@ -78,7 +78,7 @@ class MEMCACHEDLOCK_EXPORT LockBase {
   ///
   /// The wait is unlimited unless you set LockOptions::max_wait. After a memcached restart, the
   /// restart guard can block even an uncontended lock for 30 s or more, and the restart pause of up
-  /// to 1.5 s ignores `max_wait`. See RestartGuard.
+  /// to 2 s ignores `max_wait`. See RestartGuard.
   /// @throws Unavailable if the server does not respond, unless OnUnavailable::proceed is set.
   /// @throws ServerError if the server cannot store locks, unless OnUnavailable::proceed is set.
   /// @throws ServersDiffer if other clients use a different server list.
@@ -102,7 +102,7 @@ class MEMCACHEDLOCK_EXPORT LockBase {
   ///
   /// Returns false if the lock is held, the key has reached LockOptions::max_pending, or the
   /// restart guard blocks the acquisition. After a memcached restart, the call can block for the
-  /// restart pause of up to 1.5 s (see RestartGuard). It throws the same exceptions as lock(),
+  /// restart pause of up to 2 s (see RestartGuard). It throws the same exceptions as lock(),
   /// except TimedOut and its subclasses.
   [[nodiscard]] bool try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
   /// Tries to acquire the lock within `limit`, and returns whether it succeeded.

@@ -18,6 +18,7 @@
  *   pause alone then protects the holder.
  *
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
+ *   ZLOCK_SKIPS      with PROMPT: a ZLock that does not pause
  *   NO_PAUSE         with PROMPT: a newcomer that does not pause
  *   FROM_START       with PROMPT: a pause that counts from the server's start, or not for a flush
  *   ANY_MEMO         with PROMPT: a memo that counts though it names the epoch before
@@ -161,6 +162,16 @@ end:
   od
 }
 
+/* It leaves no memo, and its own store protects it. Its entry must not be in the holder's way. */
+proctype zlock() {
+end:
+#ifdef ZLOCK_SKIPS
+  d_step { is_reachable && entry[NEW] == nobody -> write(NEW, other, LEASE) }
+#else
+  d_step { is_reachable && (age >= PAUSE || GRANTED) && entry[NEW] == nobody -> write(NEW, other, LEASE) }
+#endif
+}
+
 /* It still reaches the old server. */
 proctype cut_off_client() {
 end:
@@ -208,6 +219,9 @@ init {
     run first_holder();
     run newcomer();
     run cut_off_client();
+#ifdef PROMPT
+    run zlock();
+#endif
 #ifdef NEW_CLIENT
     run unguarded_client();
 #ifdef STANDBY

@@ -186,8 +186,12 @@ expect wrong "restart: SHORT_OPENS" -DGUARDED -DSHORT_OPENS
 for variant in ONLY_PAUSE RAW_UPTIME IGNORE_FLUSH TRUST_MEMO; do
   expect wrong "restart: $variant" -DNEW_CLIENT -D$variant
 done
-for variant in NO_PAUSE FROM_START ANY_MEMO; do expect wrong "restart: $variant" -DPROMPT -D$variant; done
+for variant in NO_PAUSE ZLOCK_SKIPS FROM_START ANY_MEMO; do expect wrong "restart: $variant" -DPROMPT -D$variant; done
 for variant in NO_MEMO MEMO_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
+
+model=epoch.pml
+expect right "epoch: restarts and flushes at any time"
+for variant in NO_PAUSE SHORT_PAUSE; do expect wrong "epoch: $variant" -D$variant; done
 
 model=places.pml
 expect right "places: 2 clients, a move that may stop" -DCLIENTS=2

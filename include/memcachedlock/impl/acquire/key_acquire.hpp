@@ -2,7 +2,7 @@
 //
 // A hold is one acquisition of a key by its owner. If the owner acquires the key reentrantly, the
 // inner hold shares the lease of the enclosing hold. After memcached was restarted or flushed, the
-// restart guard delays a lock until earlier leases have expired, and the restart pause is the 1.5 s
+// restart guard delays a lock until earlier leases have expired, and the restart pause is the 2 s
 // in which only earlier holders may lock.
 #pragma once
 

@@ -190,6 +190,16 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     });
   }
 
+  // The enclosing call may have skipped the restart pause, because it does not see its token.
+  if (single_lease != nullptr && spec().is_unguarded_zlock() && spec().exposes_lease &&
+      owner_lease->renewal_policy().is_unexposed()) {
+    const Admission pause = restart_pause_of(*single_lease);
+    if (!pause.is_admitted) {
+      set_blocked_until(pause.retry_at);
+      return Reentry::paused;
+    }
+  }
+
   const bool needs_stricter_guard =
       single_lease != nullptr && lacks_restart_guard(*single_lease, spec());
   const auto admission = needs_stricter_guard ? admit_nested_lock(*single_lease, spec())
@@ -199,7 +209,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
   // A restart or flush erases all locks, so another client may still believe that it holds this
   // key. If our enclosing lease was granted just afterward, that client cannot reclaim its lock.
   // There are two cases:
-  // 1. This acquire waits only for the 1.5 s in which earlier holders reclaim their locks (the
+  // 1. This acquire waits only for the 2 s in which earlier holders reclaim their locks (the
   //    restart pause). It could then run concurrently with the other client, so it gives up the
   //    enclosing lease to let that client reclaim its lock.
   // 2. This acquire waits until all earlier leases have expired (the restart guard). That is safe,
@@ -340,7 +350,7 @@ void KeyAcquire::warn_of_restart_guard() {
       "restarted or flushed, so no lock is granted until earlier leases have expired{}",
       spec().key.text(), seconds_left,
       is_window_the_cause ? "; for a test server only, set MEMCACHEDLOCK_RESTART_WINDOW or "
-                            "ClientOptions::restart_window to 1500ms"
+                            "ClientOptions::restart_window to 2s"
                           : "");
 }
 

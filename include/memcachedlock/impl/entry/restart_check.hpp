@@ -12,8 +12,7 @@ namespace memcachedlock::detail {
 /// Applies the restart guard of one acquire. Used by one thread at a time.
 class RestartCheck {
  public:
-  explicit RestartCheck(PendingEntry& entry) noexcept
-      : entry_(entry), guard_(entry.lock()->options.restart_guard) {}
+  explicit RestartCheck(PendingEntry& entry);
 
   /// Returns whether the entry may be written, judging by the restarts that the client already
   /// knows of. Also learns the settings of a new run of memcached, before that can use up a lease.

@@ -5,6 +5,17 @@
 
 namespace memcachedlock::detail {
 
+/// A ZLock's entry could keep an earlier holder from reclaiming the lock, and a quick restart could
+/// repeat the epoch of its fencing token. It therefore skips the restart pause only if no code sees
+/// that token, and no holder at this server is known to reclaim its lock.
+RestartCheck::RestartCheck(PendingEntry& entry)
+    : entry_(entry), guard_(entry.lock()->options.restart_guard) {
+  const RoutedLock& lock = entry.lock();
+  if (lock->is_unguarded_zlock() &&
+      (lock->exposes_lease || lock.server().restart_tracker().may_have_guarded_holders()))
+    guard_ = lock->cluster->coordination().effective_guard(RestartGuard::pause);
+}
+
 Admission RestartCheck::before_write() const {
   const RoutedLock& lock = entry_.lock();
   const Admission admission = lock->cluster->coordination().prepare(lock.server(), lock->key,

@@ -19,4 +19,7 @@ namespace memcachedlock::detail {
 /// Allows the lock to be reclaimed after any later restart or flush.
 void enable_reclaim_after_restart(SingleLease& lease) noexcept;
 
+/// Returns whether the restart pause is over at the lease's server. Sends no request.
+[[nodiscard]] Admission restart_pause_of(SingleLease& lease);
+
 }  // namespace memcachedlock::detail

@@ -38,6 +38,12 @@ std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& i
   return lease.was_lost() ? std::nullopt : std::optional(admission);
 }
 
+Admission restart_pause_of(SingleLease& lease) {
+  const RoutedLock& lock = lease.entries().first().held_entry.lock;
+  return lock.server().restart_tracker().decide(
+      lock->cluster->coordination().effective_guard(RestartGuard::pause), {}, Clock::now());
+}
+
 void enable_reclaim_after_restart(SingleLease& lease) noexcept {
   // Set `may_reclaim` on the first entry even if the key has since moved to another server, because
   // entries that are added later copy the flag from the first.

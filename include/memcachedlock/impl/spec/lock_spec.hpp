@@ -112,6 +112,11 @@ struct LockSpec {
   [[nodiscard]] bool is_fail_open() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
+  /// Returns whether this is a ZLock without a restart guard, which may still have to wait for the
+  /// restart pause (PROTOCOL.md, "Rules of restarts").
+  [[nodiscard]] bool is_unguarded_zlock() const noexcept {
+    return type == LockType::zlock && options.restart_guard == RestartGuard::off;
+  }
   /// Returns whether a call may start without a request of its own, by taking over the entry of
   /// another thread of this process.
   [[nodiscard]] bool may_reuse_entry() const { return !exposes_lease && !has_shared_owner(); }

@@ -1,0 +1,128 @@
+// Which calls of a ZLock with the default options wait for the restart pause.
+#include <mutex>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "scenario.hpp"
+
+namespace zlock_pause_test {
+namespace {
+
+struct Conflict {};
+using Client = mcl::MemcachedClient;
+
+class ZLockPause : public testing::Test {
+ protected:
+  static sim::Time time_of_plain_call(const Client& caller) {
+    return sim::time_of(mcl::with_zlock<Conflict>(caller, "key", [] {}));
+  }
+  /// Returns the token that the function has seen, which is empty if it ran unlocked.
+  static mcl::FencingToken token_of_call(const Client& caller) {
+    const auto token = [](const mcl::Lease& lease) { return lease.fencing_token(); };
+    return mcl::with_zlock<Conflict>(caller, "key", token, {.max_wait = 100ms})();
+  }
+  void use_the_server() const {
+    for (int call = 0; call < 3; ++call) {
+      time_of_plain_call(client);
+      sim::sleep(21s);
+    }
+  }
+
+  sim::Server server;
+  const Client client{server.address()};
+};
+
+TEST_F(ZLockPause, DelaysAVisibleTokenAndThenLocks) {
+  use_the_server();
+  server.restart();
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(token_of_call(client)); }), 2s, 2100ms));
+}
+
+TEST_F(ZLockPause, DelaysATokenThatANestedCallExposes) {
+  use_the_server();
+  server.restart();
+  mcl::with_zlock<Conflict>(client, "key", [&] {
+    EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(token_of_call(client)); }), 1900ms, 2100ms));
+  })();
+}
+
+TEST_F(ZLockPause, DelaysANewClientOnlyOnce) {
+  server.restart();
+  EXPECT_TRUE(sim::is_within(time_of_plain_call(client), 2s, 2100ms));
+  EXPECT_LT(time_of_plain_call(client), 10ms);
+}
+
+TEST_F(ZLockPause, SparesPlainCallsIfOnlyZLocksAreInUse) {
+  (void)token_of_call(client);
+  use_the_server();
+  server.restart();
+  EXPECT_LT(time_of_plain_call(client), 100ms);
+}
+
+TEST_F(ZLockPause, DoesNotApplyInBestEffortMode) {
+  server.restart();
+  EXPECT_LT(time_of_plain_call(Client(server.address(), {.best_effort = true})), 100ms);
+}
+
+TEST_F(ZLockPause, LetsAHolderRestoreItsLock) {
+  bool is_working = false;
+  const sim::Process holder([&] {
+    const auto work = [&] {
+      is_working = true;
+      sim::sleep(2min);
+      is_working = false;
+    };
+    sim::sleep(10s);
+    EXPECT_NO_THROW(mcl::with_lock(Client(server.address()), "held", work)());
+  });
+  use_the_server();
+  holder.pause();
+  server.restart();
+  const std::jthread slow_holder([&] {
+    sim::sleep(500ms);
+    holder.resume();
+  });
+  mcl::with_zlock<Conflict>(client, "held", [&] { EXPECT_FALSE(is_working); })();
+}
+
+TEST_F(ZLockPause, IsNotProlongedByRepeatedFlushes) {
+  use_the_server();
+  const std::jthread flusher([&] {
+    for (int flush = 0; flush < 30; ++flush) {
+      (void)server.ask("flush_all");
+      sim::sleep(700ms);
+    }
+  });
+  sim::sleep(1ms);
+  for (int call = 0; call < 3; ++call)
+    EXPECT_LT(sim::time_of([&] { EXPECT_FALSE(token_of_call(client)); }), 2100ms);
+
+  const std::vector<std::string> keys{"a", "b", "c"};
+  EXPECT_LT(sim::time_of(mcl::with_zlock<Conflict>(client, keys, [](const mcl::Lease&) {})), 2100ms);
+
+  mcl::ZLock<Conflict> fail_closed(client, "key", {.on_unavailable = mcl::OnUnavailable::fail});
+  const std::lock_guard held(fail_closed);
+  EXPECT_TRUE(fail_closed.fencing_token());
+}
+
+// Each token comes from a new process, whose wall clock is wrong by up to 3 s.
+TEST(CrashLoop, KeepsTokensRising) {
+  sim::Server server({.is_in_container = true, .is_unused = true});
+  sim::sleep(sim::between(1ms, 1h));
+  mcl::FencingToken highest;
+  const auto check_next_token = [&] {
+    mcl::ZLock<Conflict> lock(Client(server.address()), "key");
+    const std::lock_guard held(lock);
+    EXPECT_GT(lock.fencing_token(), highest);
+    highest = lock.fencing_token();
+  };
+  for (int round = 0; round < 30; ++round) {
+    sim::Process(check_next_token, {.wall = sim::between(1ms, 6s) - 3s}).join();
+    if (sim::chance(0.3)) sim::sleep(sim::between(1ms, 3s));
+    sim::chance(0.5) ? server.restart() : (void)server.ask("flush_all");
+  }
+}
+
+}  // namespace
+}  // namespace zlock_pause_test
