@@ -1,6 +1,8 @@
 // `doctor`: whether the servers are fit for locks.
 #include <gtest/gtest.h>
 
+#include <atomic>
+#include <format>
 #include <map>
 #include <sstream>
 #include <string>
@@ -275,11 +277,11 @@ TEST(Extstore, IsCheckedWithEachGrantForItemsThatCompactionHasDropped) {
       return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n{}", counter,
                          dropped.load(), server.ask("stats", "END\r\n"));
     });
-    memcachedlock::Lock lock(patient_client(proxy.address(), {.restart_window = 0s}), "key");
+    mcl::Lock lock(patient_client(proxy.address(), {.restart_window = 0s}), "key");
     lock.lock();
     lock.unlock();
     dropped = 1;
-    EXPECT_THROW(lock.lock(), memcachedlock::ServerError) << counter;
+    EXPECT_THROW(lock.lock(), mcl::ServerError) << counter;
   }
 }
 

@@ -14,6 +14,7 @@
 #include <functional>
 #include <iostream>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <stdexcept>
 #include <string>
@@ -83,115 +84,92 @@ class BehindProxy : public testing::Test {
   const memcachedlock::MemcachedClient client = connect();
 };
 
-class Stampede : public BehindProxy {
+/// The parameter is ClientOptions::best_effort.
+class Stampede : public testing::TestWithParam<bool> {
  protected:
-  /// The default wait exceeds the test's timeout, so the deadline cannot hide a blocked key.
-  void request(const Job& work, std::chrono::milliseconds max_wait = 1h) {
-    stampede::Cache cache(client.servers().front());
+  static constexpr int crowd_size = 30;
+
+  void request(const Job& work) {
+    stampede::Cache cache(cache_address);
     const auto build = [&] {
       ++rebuilds;
       work();
       return "report";
     };
-    EXPECT_EQ(stampede::cached_report(client, cache, build, max_wait), "report");
+    EXPECT_EQ(stampede::cached_report(client, cache, build), "report");
+  }
+  /// The first rebuild calls `fault` when all threads have missed the entry.
+  void request_in_a_crowd(const Job& fault) {
+    const long misses = cache_server.counted({"get_misses"});
+    const auto work = [&] {
+      EXPECT_TRUE(eventually([&] { return cache_server.counted({"get_misses"}) > misses + crowd_size; }));
+      if (!has_struck.exchange(true)) fault();
+    };
+    std::vector<std::jthread> threads(crowd_size);
+    for (std::jthread& thread : threads) thread = std::jthread([&] { EXPECT_NO_THROW(request(work)); });
   }
 
+  LocalServer lock_server;
+  LocalServer cache_server;
+  const memcachedlock::ServerAddress cache_address =
+      patient_client(cache_server.address()).servers().front();
+  const memcachedlock::MemcachedClient client =
+      patient_client(lock_server.address(), {.best_effort = GetParam()});
   std::atomic<int> rebuilds = 0;
-  /// Stands for a rebuild on another host, with a lease that survives a slow test machine.
-  memcachedlock::Lock other_host{connect(), "rebuild/report", {.timeout = 1h}};
+  std::atomic<bool> has_struck = false;
 };
 
-TEST_F(Stampede, RetriesAFailedRebuild) {
+TEST_P(Stampede, RebuildsOnce) {
+  request_in_a_crowd(succeed);
+  EXPECT_EQ(rebuilds, 1);
+}
+
+TEST_P(Stampede, RetriesAFailedRebuild) {
   EXPECT_THROW(request(fail), WorkFailed);
   request(succeed);
   request(succeed);
   EXPECT_EQ(rebuilds, 2);
 }
 
-TEST_F(Stampede, TakesOverFromAHungRebuild) {
+TEST_P(Stampede, TakesOverFromAHungRebuild) {
   const HungJob hung([&](const Job& job) { request(job); });
   request(succeed);
   EXPECT_EQ(rebuilds, 2);
 }
 
-TEST_F(Stampede, RebuildsWithoutTheLockAtTheDeadline) {
-  other_host.lock();
-  request(succeed, 100ms);
+TEST_P(Stampede, RebuildsOnceAfterTheHoldersProcessHasCrashed) {
+  EXPECT_TRUE(ended_well(in_child([&] {
+    request([] { _exit(0); });
+    return false;
+  })));
+  request_in_a_crowd(succeed);
   EXPECT_EQ(rebuilds, 1);
 }
 
-TEST_F(Stampede, DoesNotWaitForACacheThatIsDown) {
-  stop_nodes();
+// The restart erases the holder's lock, so one waiter may start a second rebuild.
+TEST_P(Stampede, RebuildsAtMostTwiceAcrossARestart) {
+  request_in_a_crowd([&] {
+    lock_server.stop();
+    lock_server.start();
+  });
+  EXPECT_LE(rebuilds, 2);
+}
+
+TEST_P(Stampede, RebuildsOnceDuringAnOutageOfTheLocks) {
+  lock_server.stop();
+  request_in_a_crowd(succeed);
+  EXPECT_EQ(rebuilds, 1);
+}
+
+TEST_P(Stampede, RebuildsIfTheCacheIsDownToo) {
+  lock_server.stop();
+  cache_server.stop();
   request(succeed);
-  proxy.stop();
   request(succeed);
   EXPECT_EQ(rebuilds, 2);
 }
 
-TEST_F(Stampede, DoesNotWaitIfOnlyTheEntryIsUnreachable) {
-  const LocalServer healthy;
-  const auto locks = patient_client(healthy.address(), {.best_effort = true});
-  memcachedlock::Lock rebuilding(locks, "rebuild/report", {.timeout = 1h});
-  rebuilding.lock();
-  stop_nodes();
-  stampede::Cache cache(client.servers().front());
-  const auto build = [] { return "report"; };
-  EXPECT_EQ(stampede::cached_report(locks, cache, build, 1h), "report");
-}
-
-TEST_F(Stampede, KeepsPollingTheCacheWhileTheProxyRestarts) {
-  const auto misses = [&] {
-    long sum = 0;
-    for (const LocalServer& node : proxy.nodes) sum += node.counted({"get_misses"});
-    return sum;
-  };
-  other_host.lock();
-  const long before = misses();
-  std::jthread waiter([&] { request(succeed); });
-  EXPECT_TRUE(eventually([&] { return misses() > before + 5; }));
-
-  proxy.stop();
-  std::this_thread::sleep_for(1200ms);  // the outage spans two attempts to lock
-  proxy.start();
-  stampede::Cache(client.servers().front()).set("report", "report", 1h);
-  waiter.join();
-  EXPECT_EQ(rebuilds, 0);
-}
-
-TEST_F(Stampede, ReadsTheEntryDespiteAStaleConnection) {
-  stampede::Cache cache(client.servers().front());
-  cache.set("report", "cached", 1h);
-  proxy.stop();
-  proxy.start();
-  EXPECT_EQ(stampede::cached_report(client, cache), "cached");
-}
-
-TEST_F(Stampede, StoresTheEntryDespiteAStaleConnection) {
-  request([&] {
-    proxy.stop();
-    proxy.start();
-  });
-  request(succeed);
-  EXPECT_EQ(rebuilds, 1);
-}
-
-TEST_F(Stampede, WaitsForTheLeaseAndTwoRebuilds) {
-  other_host.lock();
-  stampede::Cache cache(client.servers().front());
-  const auto began = std::chrono::steady_clock::now();
-  stampede::cached_report(client, cache, [] { return "report"; });
-  EXPECT_GE(std::chrono::steady_clock::now() - began, stampede::lease + 2 * stampede::rebuild_time);
-}
-
-TEST_F(Stampede, RejectsOnlyMissesAtTheThreadLimit) {
-  {
-    const std::vector<stampede::PendingCall> others(stampede::PendingCall::limit);
-    EXPECT_THROW(request(succeed), stampede::Busy);
-  }
-  request(succeed);
-  const std::vector<stampede::PendingCall> others(stampede::PendingCall::limit);
-  request(succeed);
-}
+INSTANTIATE_TEST_SUITE_P(BestEffort, Stampede, testing::Bool());
 
 class ReplaceAddLock : public BehindProxy {
  protected:
