@@ -143,7 +143,7 @@ TEST_F(DelayedAdd, ThatBreaksEveryConnectionMakesTheServerUnavailable) {
 }
 
 TEST_F(DelayedAdd, IsNotMistakenForOneThatAFlushHasDropped) {
-  mcl::ZLock<std::range_error> lock(client, "key");
+  mcl::Lock lock(client, "key", {.restart_guard = mcl::RestartGuard::off});
   server.ask("flush_all\r\n");
   withhold_next_adds();
   EXPECT_LT(sim::time_of([&] { lock.lock(); }), 100ms);

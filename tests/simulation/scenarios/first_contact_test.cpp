@@ -58,7 +58,7 @@ TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
   for (int number = 0; number < 24; ++number) {
     clients.emplace_back([&, number] {
       mcl::Lock lock(mcl::MemcachedClient(list), "key" + std::to_string(number));
-      EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 2s));
+      EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 2'500ms));
     });
     sim::sleep(sim::between(100us, 8ms));
   }

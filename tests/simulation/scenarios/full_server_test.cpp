@@ -44,15 +44,13 @@ TEST_F(FullServer, IsNamedByALostLease) {
   }
 }
 
-TEST_F(FullServer, IsNamedByAnAcquireThatCannotJoinTheRecord) {
-  mcl::Lock reader(client, "key", {.mode = mcl::Mode::shared});
-  reader.lock();
-  server.fill_memory();
-  sim::Process([&] {
-    mcl::Lock second(mcl::MemcachedClient(server.address()), "key", {.mode = mcl::Mode::shared});
-    const std::string error = error_of([&] { (void)second.try_lock_for(5s); });
-    EXPECT_TRUE(error.contains("more memory (-m)")) << error;
-  }).join();
+TEST_F(FullServer, IsNamedByAnAcquireThatCannotStoreItsToken) {
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "add" && key == "memcachedlock:key") server.fill_memory();
+  };
+  mcl::RLock lock(client, "key", {.owner = mcl::OwnerId::named("team")});
+  const std::string error = error_of([&] { lock.lock(); });
+  EXPECT_TRUE(error.contains("more memory (-m)")) << error;
 }
 
 }  // namespace

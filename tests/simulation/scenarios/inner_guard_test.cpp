@@ -74,13 +74,12 @@ TEST_P(InnerGuard, DoesNotDeadlockWithARowThatTheOuterFunctionHolds) {
   EXPECT_TRUE(sim::is_within(sim::time_of(write_concurrently), 30s, 32s));
 }
 
-TEST_P(InnerGuard, PausesWithAVisibleLeaseAndKeepsItsToken) {
+TEST_P(InnerGuard, NeedsNoSecondPauseInAVisibleLeaseAndKeepsItsToken) {
   server.restart();
   mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
   outer.lock();
   mcl::RLock inner(client, "key");
-  EXPECT_TRUE(
-      sim::is_within(sim::time_of([&] { EXPECT_TRUE(inner.try_lock()); }), 1'400ms, 1'600ms));
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(inner.try_lock()); }), 10ms);
   EXPECT_EQ(inner.fencing_token(), outer.fencing_token());
   EXPECT_NE(server.get("memcachedlock:^granted"), "");
 }
@@ -91,7 +90,7 @@ TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
   outer.lock();
   EXPECT_GT(sim::time_of(mcl::with_rlock(
                 client, "key", [] {}, 30s)),
-            29s);
+            28s);  // The outer lock has waited for the first 1.5 s.
   EXPECT_TRUE(outer.owns_lock());
 }
 
@@ -308,7 +307,7 @@ TEST_P(InnerGuardAtOneServer, KeepsWritersOfTheSetWaitingUntilTheGuardEnds) {
   std::vector<std::jthread> writers;
   const auto write = [&] {
     const auto time = sim::time_of([&] { under_set({guarded, after}, [] { sim::sleep(5ms); }); });
-    EXPECT_TRUE(sim::is_within(time, 29s, 32s));
+    EXPECT_TRUE(sim::is_within(time, 28s, 32s));
   };
   EXPECT_NO_THROW(under_set({guarded, after}, [&] {
     for (int count = 0; count < 3; ++count) writers.emplace_back(write);

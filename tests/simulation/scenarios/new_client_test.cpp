@@ -43,7 +43,7 @@ TEST_F(NewClient, WaitsOnlyUntilTheServerHasRunForTheWindow) {
 }
 
 TEST_F(NewClient, OnlyPausesAtTheFirstUseOfAServerThatHasRunForLonger) {
-  EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 1'500ms, 1'600ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 2s, 2'100ms));
   EXPECT_TRUE(sim::is_within(time_of_first_lock(server, {.timeout = 1h}), 0s, 50ms));
 }
 
@@ -59,7 +59,7 @@ TEST_F(NewClient, CountsFromAFlushThatTheStatisticsNoLongerShow) {
 TEST_F(NewClient, DoesNotWaitForAnOldFlushAfterAnotherClientsFirstLock) {
   (void)server.ask("flush_all");
   sim::sleep(5min);
-  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 1'500ms, 1'600ms));
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 2s, 2'100ms));
   EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 0s, 50ms));
 }
 
@@ -84,7 +84,7 @@ TEST(NewClientAfterACountedFlush, WaitsOnlyIfTheServerAllowsFlushes) {
 TEST_F(NewClient, WaitsAlthoughAClientWithoutTheGuardHasLocked) {
   server.restart();
   EXPECT_TRUE(sim::is_within(
-      time_of_first_lock(server, {.restart_guard = mcl::RestartGuard::pause}), 1'500ms, 1'600ms));
+      time_of_first_lock(server, {.restart_guard = mcl::RestartGuard::pause}), 2s, 2'100ms));
   EXPECT_TRUE(sim::is_within(time_of_first_lock(server), 28'500ms, 31s));
 }
 

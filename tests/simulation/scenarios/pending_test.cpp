@@ -370,8 +370,8 @@ TEST_F(Turns, EndWhenTheCallJoinsTheQueueInMemcached) {
   }
   server.start();
   const sim::Process rival([&] {
-    mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), "key",
-                              [] { sim::sleep(2s); })();
+    const mcl::MemcachedClient unpaused(server.address(), {.restart_window = 0s});
+    mcl::with_zlock<Conflict>(unpaused, "key", [] { sim::sleep(2s); })();
   });
   sim::sleep(350ms);
   EXPECT_EQ(sim::waiters(server), 3);

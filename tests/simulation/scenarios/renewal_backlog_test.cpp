@@ -78,7 +78,8 @@ TEST(LateResponses, CostNoLeaseBesideZLocks) {
   std::deque<mcl::Lock> locks;
   for (int index = 0; index < 20; ++index)
     locks.emplace_back(client, std::to_string(index), mcl::LockOptions{.timeout = 3s}).lock();
-  server.before_response = [responses = 0]() mutable {
+  server.before_response = [] {
+    thread_local int responses = 0;  // Each connection has a thread.
     if (++responses % 3 == 0) sim::sleep(400ms);
   };
 

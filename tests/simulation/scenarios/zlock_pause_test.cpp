@@ -106,6 +106,34 @@ TEST_F(ZLockPause, IsNotProlongedByRepeatedFlushes) {
   EXPECT_TRUE(fail_closed.fencing_token());
 }
 
+TEST_F(ZLockPause, IsNotProlongedByAMuchLaterRestart) {
+  use_the_server();
+  server.restart();
+  time_of_plain_call(client);  // The client sees this generation only during its pause.
+  sim::sleep(1min);
+  server.restart();
+  EXPECT_TRUE(token_of_call(client));
+}
+
+TEST_F(ZLockPause, KeepsTheLeaseOfAnEnclosingCall) {
+  const sim::Server other;
+  const auto outer = [&](const mcl::Lease& lease) {
+    server.restart();
+    EXPECT_GT(time_of_plain_call(client), 1s);
+    EXPECT_TRUE(lease.owns_lock());
+  };
+  mcl::with_zlock<Conflict>(Client(other.address()), "outer", outer, 1s)();
+}
+
+TEST_F(ZLockPause, DoesNotTimeOutConcurrentCalls) {
+  server.restart();
+  std::vector<std::jthread> callers(5);
+  for (std::jthread& caller : callers) {
+    caller = std::jthread([&] { EXPECT_TRUE(token_of_call(client)); });
+    sim::sleep(100ms);
+  }
+}
+
 // Each token comes from a new process, whose wall clock is wrong by up to 3 s.
 TEST(CrashLoop, KeepsTokensRising) {
   sim::Server server({.is_in_container = true, .is_unused = true});

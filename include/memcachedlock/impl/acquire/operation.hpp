@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <exception>
 #include <functional>
-#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -43,9 +42,6 @@ struct WaitContext {
   /// The end of the last restart pause for which `deadline` was extended, so that no pause extends
   /// it twice.
   Clock::time_point last_restart_pause_end = {};
-  /// For a fail-open lock, the end of the first restart pause that it has waited for at each
-  /// server.
-  std::map<const Server*, Clock::time_point> first_restart_pause_ends = {};
   /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
   /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
   /// have expired during that wait.
