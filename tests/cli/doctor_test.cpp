@@ -277,7 +277,7 @@ TEST(Extstore, IsCheckedWithEachGrantForItemsThatCompactionHasDropped) {
       return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n{}", counter,
                          dropped.load(), server.ask("stats", "END\r\n"));
     });
-    mcl::Lock lock(patient_client(proxy.address(), {.restart_window = 0s}), "key");
+    mcl::Lock lock(patient_client(proxy.address(), {.restart_window = {}}), "key");
     lock.lock();
     lock.unlock();
     dropped = 1;
