@@ -272,7 +272,7 @@ TEST(Extstore, IsCheckedWithEachGrantForItemsThatCompactionHasDropped) {
     std::atomic<int> dropped = 0;
     FaultProxy proxy(server.port());
     proxy.follow([&](std::string& request) {
-      if (request != "stats\r\n") return std::string();
+      if (request != "stats \r\n") return std::string();
       request.clear();
       return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n{}", counter,
                          dropped.load(), server.ask("stats", "END\r\n"));

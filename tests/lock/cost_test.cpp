@@ -64,7 +64,7 @@ void lock_once_more(mcl::BasicLock& lock) {
 
 class Cost : public testing::TestWithParam<mcl::Protocol> {
  protected:
-  LocalServer server{{"-M"}};  // Without -M, each acquire also parses a `stats` response.
+  LocalServer server{{"-M", "-F"}};  // Otherwise each acquire also parses a `stats` response.
   const mcl::MemcachedClient client = patient_client(server.address(), {.protocol = GetParam()});
 };
 

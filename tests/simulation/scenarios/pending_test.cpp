@@ -510,9 +510,10 @@ class ShortOutage : public testing::Test {
 
   sim::Server server;
   const std::shared_ptr<Outcomes> outcomes = std::make_shared<Outcomes>();
+  // A restart pause would reorder the calls, because they see their leases.
   const mcl::MemcachedClient client{
       server.address(),
-      {.connect_timeout = 100ms, .operation_timeout = 100ms, .observer = outcomes}};
+      {.connect_timeout = 100ms, .operation_timeout = 100ms, .restart_window = 0s, .observer = outcomes}};
   int wrong_outcomes = 0;
   int short_durations = 0;
   int cancelled = 0;

@@ -2,6 +2,7 @@
 // always due, and check what that does to other leases.
 #include <algorithm>
 #include <deque>
+#include <map>
 
 #include "scenario.hpp"
 
@@ -73,14 +74,14 @@ TEST_F(RenewalBacklog, RenewsAFirstLeaseThatHasLapsedInAStall) {
 }
 
 TEST(LateResponses, CostNoLeaseBesideZLocks) {
+  std::map<std::thread::id, int> responses;  // per connection
   sim::Server server;
   const mcl::MemcachedClient client(server.address());
   std::deque<mcl::Lock> locks;
   for (int index = 0; index < 20; ++index)
     locks.emplace_back(client, std::to_string(index), mcl::LockOptions{.timeout = 3s}).lock();
-  server.before_response = [] {
-    thread_local int responses = 0;  // Each connection has a thread.
-    if (++responses % 3 == 0) sim::sleep(400ms);
+  server.before_response = [&] {
+    if (++responses[std::this_thread::get_id()] % 3 == 0) sim::sleep(400ms);
   };
 
   std::deque<std::jthread> writers;

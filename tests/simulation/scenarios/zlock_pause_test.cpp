@@ -1,4 +1,5 @@
 // Which calls of a ZLock with the default options wait for the restart pause.
+#include <array>
 #include <mutex>
 #include <string>
 #include <thread>
@@ -106,11 +107,11 @@ TEST_F(ZLockPause, IsNotProlongedByRepeatedFlushes) {
   EXPECT_TRUE(fail_closed.fencing_token());
 }
 
-TEST_F(ZLockPause, IsNotProlongedByAMuchLaterRestart) {
+TEST_F(ZLockPause, IsNotProlongedByARestartThatDelayedNoCall) {
   use_the_server();
   server.restart();
   time_of_plain_call(client);  // The client sees this generation only during its pause.
-  sim::sleep(1min);
+  sim::sleep(3s);
   server.restart();
   EXPECT_TRUE(token_of_call(client));
 }
@@ -127,11 +128,55 @@ TEST_F(ZLockPause, KeepsTheLeaseOfAnEnclosingCall) {
 
 TEST_F(ZLockPause, DoesNotTimeOutConcurrentCalls) {
   server.restart();
+  const std::jthread patient(mcl::with_zlock<Conflict>(client, "key", [] {}));
+  sim::sleep(100ms);
   std::vector<std::jthread> callers(5);
   for (std::jthread& caller : callers) {
     caller = std::jthread([&] { EXPECT_TRUE(token_of_call(client)); });
     sim::sleep(100ms);
   }
+}
+
+TEST_F(ZLockPause, EndsAtADeadline) {
+  server.restart();
+  const auto call = mcl::with_zlock<Conflict>(client, "key", [] {});
+  const auto deadline = std::chrono::steady_clock::now() + 500ms;
+  EXPECT_LT(sim::time_of([&] { EXPECT_THROW(call.with_deadline(deadline)(), mcl::TimedOut); }), 600ms);
+}
+
+TEST_F(ZLockPause, OverlapsForTheServersOfASet) {
+  std::array<sim::Server, 5> servers;
+  std::string list = server.address();
+  for (const sim::Server& other : servers) list += ',' + other.address();
+  std::vector<std::string> keys(40);
+  for (int number = 0; std::string& key : keys) key = std::to_string(number++);
+  const auto call = mcl::with_zlock<Conflict>(Client(list), keys, [&](const mcl::Lease& lease) {
+    for (const std::string& key : keys) EXPECT_TRUE(lease.fencing_token(key));
+  });
+  call();
+  for (sim::Server& other : servers) other.restart();
+  EXPECT_TRUE(sim::is_within(sim::time_of(call), 2s, 3s));
+}
+
+TEST_F(ZLockPause, AppliesToACallThatWasWaitingBeforeItsClientSawAGrant) {
+  use_the_server();
+  bool is_working = false;
+  const sim::Process holder([&] {
+    const auto work = [&] {
+      is_working = true;
+      sim::sleep(3min);
+      is_working = false;
+    };
+    EXPECT_NO_THROW(mcl::with_lock(Client(server.address()), "held", work)());
+  });
+  time_of_plain_call(client);
+  sim::await([&] { return is_working; });
+  const std::jthread waiter(mcl::with_zlock<Conflict>(client, "held", [&] { EXPECT_FALSE(is_working); }));
+  use_the_server();
+  holder.pause();
+  server.restart();
+  sim::sleep(1s);
+  holder.resume();
 }
 
 // Each token comes from a new process, whose wall clock is wrong by up to 3 s.

@@ -218,8 +218,13 @@ bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                   std::size_t key) const {
   if (hold.is_best_effort) return false;
   return hold.options.restart_guard != RestartGuard::off && !earlier.options.owner.is_named() &&
-         plan_.restart_window >= restart_pause && !hold.options.majority &&
+         plan_.restart_window >= reclaim_time && !hold.options.majority &&
          fleet_.next_memory_loss(earlier.acquired, key) < hold.entered && plan_.move == Move::none;
+}
+
+/// Returns whether the hold may have got its token less than 2 s after a loss of memory.
+static bool may_skip_pause(const Plan& plan, const Attempt& hold) {
+  return plan.restart_window < restart_pause || hold.options.restart_guard == RestartGuard::off;
 }
 
 void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
@@ -227,8 +232,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
   if (hold.is_best_effort || earlier.is_best_effort) return;
   const bool has_order = hold.options.slots == 1 && earlier.options.slots == 1 &&
                          !(hold.is_shared() && earlier.is_shared());
-  // See "Limits" in src/PROTOCOL.md for the members of an owner in a move.
-  if (!has_order || (hold.has_owner_of(earlier) && plan_.move != Move::none)) return;
+  if (!has_order) return;
   const bool may_be_equal = hold.is_shared() || hold.has_owner_of(earlier);
   bool is_comparable = false;
   for (const auto& [name, token] : hold.tokens) {
@@ -238,7 +242,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
     if (token > before || (token == before && may_be_equal)) continue;
     // Two epochs of one second by the server's clock, which may lag, are ordered by wall clocks.
     const bool is_same_second = Time(token.epoch) / 1s == Time(before.epoch) / 1s;
-    if (is_same_second && token.epoch != before.epoch && plan_.clocks_differ &&
+    if (may_skip_pause(plan_, earlier) && is_same_second && token.epoch != before.epoch && plan_.clocks_differ &&
         fleet_.next_memory_loss(earlier.entered) != sim::never)
       continue;
     if (may_fall_below(earlier, before)) continue;
@@ -251,7 +255,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
 /// The two cases in which tokens may fall, by "What this assumes" in guarantees.md.
 bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const {
   // A late answer may grant the lock when its server has ended already.
-  for (Time loss = fleet_.next_memory_loss(hold.asked); loss != sim::never;
+  for (Time loss = fleet_.next_memory_loss(hold.asked); loss != sim::never && may_skip_pause(plan_, hold);
        loss = fleet_.next_memory_loss(loss + 1ns)) {
     for (std::size_t at = 0; at < fleet_.size(); ++at) {
       const Time shown = fleet_[at].host().clock.since_1970() - (now() - loss);

@@ -16,7 +16,9 @@ namespace workload {
 enum class Usage { exclusive, readers, slots, owners, majority, store, leader, daily };
 
 /// How long clients pause after a loss of memory, if their `restart_window` allows it.
-constexpr std::chrono::milliseconds restart_pause{1'500};
+constexpr std::chrono::milliseconds restart_pause{2'000};
+/// A grant that comes sooner after a loss of memory leaves no `^granted`.
+constexpr std::chrono::milliseconds reclaim_time{1'500};
 
 enum class Weather {
   calm,            ///< Clients may die and datagrams get lost, but nothing excuses an error.

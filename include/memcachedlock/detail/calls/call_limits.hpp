@@ -21,9 +21,11 @@ namespace memcachedlock::detail {
 struct CallSkipped {};
 
 /// Like try_lock_for(), but throws Overloaded if LockOptions::max_pending rejects the call.
+/// With `is_deadline`, the restart pause counts toward `limit`.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock,
                                                     std::optional<std::chrono::nanoseconds> limit,
-                                                    const std::stop_token& stop);
+                                                    const std::stop_token& stop,
+                                                    bool is_deadline = false);
 
 /// Throws RestartGuardTimeout if any key of the lock is known to be blocked by the restart guard,
 /// which grants no locks after a memcached restart until earlier leases have expired.
@@ -92,7 +94,8 @@ struct CallLimits {
   /// try_call() treats the lock as held, and any other call throws Overloaded.
   template <class AnyLock>
   [[nodiscard]] bool try_acquire_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
-    return skip_if_held ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
+    return skip_if_held ? lock.try_lock_for(limit, stop)
+                        : detail::lock_within(lock, limit, stop, /*is_deadline=*/true);
   }
 
   /// Acquires a BasicLock or a LockSet, or throws. `max_wait` is the lock's LockOptions::max_wait.

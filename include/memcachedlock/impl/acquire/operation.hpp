@@ -42,6 +42,9 @@ struct WaitContext {
   /// The end of the last restart pause for which `deadline` was extended, so that no pause extends
   /// it twice.
   Clock::time_point last_restart_pause_end = {};
+  std::optional<Clock::time_point> first_restart_pause_end = {};
+  /// Whether `deadline` comes from Locked::with_deadline(), after which the lock would be useless.
+  bool is_deadline_fixed = false;
   /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
   /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
   /// have expired during that wait.
@@ -60,7 +63,8 @@ struct WaitContext {
   /// callback in one of the library's background threads must not wait, because this process may
   /// need that thread to reclaim its own locks during the pause.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
-    if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
+    if (is_deadline_fixed || (mode == WaitMode::no_wait && Scheduler::is_background()))
+      return false;
     const auto new_pause_start = std::max(Clock::now(), last_restart_pause_end);
     if (!deadline || end <= new_pause_start) return true;
     deadline = std::max(*deadline, new_pause_start) + (end - new_pause_start);

@@ -5,6 +5,7 @@
 #include <span>
 #include <utility>
 
+#include "../server/metadata_store.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {
@@ -74,6 +75,8 @@ bool copy_token_to_first_server(Granted& first, Granted& second) try {
   auto record = parse_record(snapshot.lock);
   if (!record || !record->holds(first.acquisition_id) || snapshot.incarnation != first.incarnation)
     return false;
+  if (snapshot.lock->cas.id == first.cas.id)
+    throw_out_of_memory(first.lock.server(), first.lock->key);
   first.record = *std::move(record);
   first.cas = snapshot.lock->cas;
   return first.named_owner_token() == token;

@@ -16,7 +16,7 @@ class RestartCheck {
 
   /// Returns whether the entry may be written, judging by the restarts that the client already
   /// knows of. Also learns the settings of a new run of memcached, before that can use up a lease.
-  [[nodiscard]] Admission before_write() const;
+  [[nodiscard]] Admission before_write();
   /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed so
   /// recently that no lock may be granted yet. May replace `response` with a newer one.
   std::optional<BlockedByGuard> after_response(Response& response);
@@ -30,8 +30,11 @@ class RestartCheck {
   void disable() noexcept { guard_ = RestartGuard::off; }
 
  private:
+  void decide_on_pause();
+
   PendingEntry& entry_;
   RestartGuard guard_;
+  bool has_attempted_ = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -1,22 +1,30 @@
 #include "restart_check.hpp"
 
+#include <utility>
+
 #include "../server/metadata_store.hpp"
 #include "removal.hpp"
 
 namespace memcachedlock::detail {
 
+RestartCheck::RestartCheck(PendingEntry& entry)
+    : entry_(entry), guard_(entry.lock()->options.restart_guard) {
+  decide_on_pause();
+}
+
 /// A ZLock's entry could keep an earlier holder from reclaiming the lock, and a quick restart could
 /// repeat the epoch of its fencing token. It therefore skips the restart pause only if no code sees
 /// that token, and no holder at this server is known to reclaim its lock.
-RestartCheck::RestartCheck(PendingEntry& entry)
-    : entry_(entry), guard_(entry.lock()->options.restart_guard) {
-  const RoutedLock& lock = entry.lock();
-  if (lock->is_unguarded_zlock() &&
+void RestartCheck::decide_on_pause() {
+  const RoutedLock& lock = entry_.lock();
+  if (guard_ == RestartGuard::off && lock->is_unguarded_zlock() &&
       (lock->exposes_lease || lock.server().restart_tracker().may_have_guarded_holders()))
     guard_ = lock->cluster->coordination().effective_guard(RestartGuard::pause);
 }
 
-Admission RestartCheck::before_write() const {
+Admission RestartCheck::before_write() {
+  // The client may have learned of such a holder while this acquire was waiting.
+  if (std::exchange(has_attempted_, true)) decide_on_pause();
   const RoutedLock& lock = entry_.lock();
   const Admission admission = lock->cluster->coordination().prepare(lock.server(), lock->key,
                                                                     lock->options.timeout, guard_);

@@ -39,7 +39,8 @@ class LockCore {
   void lock(AccessMode access, const std::stop_token& stop);
   [[nodiscard]] bool try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop);
   /// Like try_lock(), but throws Overloaded if LockOptions::max_pending rejects the call.
-  [[nodiscard]] bool lock_within(WaitTimeout limit, const std::stop_token& stop);
+  [[nodiscard]] bool lock_within(WaitTimeout limit, const std::stop_token& stop,
+                                 bool is_deadline = false);
   [[nodiscard]] bool try_lock_before_wait(const std::stop_token& stop);
 
   [[nodiscard]] Release release();
@@ -73,7 +74,7 @@ class LockCore {
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(
       AccessMode access, WaitTimeout limit, const std::stop_token& stop, OnOverload on_overload,
-      ContentionReport report = ContentionReport::by_this_acquire);
+      ContentionReport report = ContentionReport::by_this_acquire, bool is_deadline = false);
   /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
   /// several slots.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_mode(AccessMode access) const;
