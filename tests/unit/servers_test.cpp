@@ -24,6 +24,13 @@ TEST(Servers, AreReadInEveryForm) {
                                              "[fe80::1]:11211"}));
 }
 
+TEST(Servers, KeepTheZoneOfAnIpv6Address) {
+  for (const std::string zone : {"br-lan", "enP1s0", "eth0.5", "wg_0", "2"})
+    EXPECT_EQ(mcl::parse_servers("[FE80::5%" + zone + "]:1").front().host, "fe80::5%" + zone);
+  for (const char* const entry : {"[fe80::5%]", "[fe80::5%a%b]", "[fe80::5%a>b]", "[%a::]"})
+    EXPECT_THROW((void)mcl::parse_servers(entry), mcl::InvalidServers) << entry;
+}
+
 TEST(Servers, AreReadAsPeopleWriteThem) {
   const auto clean = mcl::parse_servers("a:1,b:2,/tmp/s");
   for (const char* list : {"a:1 b:2 /tmp/s", "a:1; /tmp/s; b:2;", "/tmp/s\r\na:1\r\n\r\nb:2\r\n",
