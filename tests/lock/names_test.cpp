@@ -289,6 +289,22 @@ TEST(Names, AHolderPacesItsProbesOnlyWithTheServerThatItWatches) {
   });
 }
 
+TEST(Names, AnErrorSaysWhatTheNameResolvesTo) {
+  with_names([](const Names& names) -> std::string {
+    LocalServer server;
+    server.stop();
+    names.point_to({"127.0.1.1"});
+    const auto error_at = [&](const std::string& host) {
+      const auto client = patient_client(host + ":" + std::to_string(server.port()));
+      return message_of<mcl::Unavailable>([&] { (void)mcl::inspect(client, "key"); });
+    };
+    if (error_at("127.0.0.1").contains("resolves")) return "an address is explained";
+    const std::string error = error_at(name);
+    if (!error.contains(name + " resolves to 127.0.1.1, which is a loopback address")) return error;
+    return mcl::detail::is_loopback({name, 1}) ? "" : "the name is not local";
+  });
+}
+
 TEST(Names, AKeptSessionDoesNotHideANewAddress) {
   with_names([](const Names& names) -> std::string {
     const Certificates certificates;

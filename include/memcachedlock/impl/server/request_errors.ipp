@@ -1,12 +1,30 @@
 #include "request_errors.hpp"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "../base/text.hpp"
+#include "../net/resolver.hpp"
 #include "../platform/scheduler.hpp"
 #include "request_scopes.hpp"
 
 namespace memcachedlock::detail {
+
+namespace {
+
+/// Debian maps a host's own name to 127.0.1.1, so a name that works on all other hosts can miss the
+/// server on its own host.
+std::string resolved_address_hint(const ServerAddress& server) {
+  const auto addresses = last_addresses(server);
+  if (addresses.empty()) return {};
+  const bool is_surprising = server.host != "localhost" && is_loopback(server);
+  return fmt::format("; {} resolves to {}{}", server.host, fmt::join(addresses, " and "),
+                     is_surprising ? ", which is a loopback address, so correct /etc/hosts if "
+                                     "memcached listens on another address of this host"
+                                   : "");
+}
+
+}  // namespace
 
 std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
                                                       bool has_responded_before) const {
@@ -35,7 +53,8 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure,
 void RequestErrors::throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
                                 std::string_view key) const {
   const auto server_error = [&](std::string_view text) {
-    return ServerError(fmt::format("{} {}{}", server_name_, text, key_suffix_for_message(key)),
+    return ServerError(fmt::format("{} {}{}{}", server_name_, text, resolved_address_hint(address_),
+                                   key_suffix_for_message(key)),
                        std::string(key), server_name_);
   };
   if (failure.kind == Failure::Kind::misconfigured || failure.kind == Failure::Kind::auth_failed)
@@ -57,8 +76,8 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
                                : malformed_setting_hint("its path", address_.host);
   // await_quorum.sh recognizes temporary errors by this phrase.
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
-  return Unavailable(fmt::format("{} is unavailable: {}{}{}", server_name_, cause, hint,
-                                 key_suffix_for_message(key)),
+  return Unavailable(fmt::format("{} is unavailable: {}{}{}{}", server_name_, cause, hint,
+                                 resolved_address_hint(address_), key_suffix_for_message(key)),
                      std::string(key), server_name_);
 }
 
