@@ -260,6 +260,25 @@ TEST(DoctorWarnings, NameThePageMoverOfAnOldServerWithoutFailing) {
   EXPECT_FALSE(contains(doctor_for("1.6.33", "slab_automove 0").output, advice));
 }
 
+TEST(TwoNamesOfOneServer, AreRejectedWithoutRecordingTheList) {
+  const LocalServer server({"-M", "-F"});
+  const LocalServer other({"-M", "-F"});
+  const std::string corrected = server.address() + ',' + other.address();
+  const std::string list = corrected + ",localhost:" + std::to_string(server.port());
+  const char* const advice = "are the same server; remove one";
+
+  const Ended diagnosis = run_at(list, {"doctor"});
+  EXPECT_EQ(diagnosis.status, 2);
+  EXPECT_TRUE(contains(diagnosis.output, advice));
+  const Ended refused = run_at(list, {"run", "job", "--", "true"});
+  EXPECT_EQ(refused.status, 76);
+  EXPECT_TRUE(contains(refused.errors, advice));
+
+  EXPECT_FALSE(contains(run_at(corrected, {"doctor"}).output, advice));
+  const Ended accepted = run_at(corrected, {"run", "job", "--", "true"});
+  EXPECT_EQ(accepted.status, 0) << accepted.errors;
+}
+
 TEST(DoctorWarnings, NameExtstore) {
   const Ended ended = doctor_for("1.6.38", "extstore_objects_evicted 0");
   EXPECT_EQ(ended.status, 1);
