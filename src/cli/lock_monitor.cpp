@@ -114,15 +114,15 @@ std::optional<HandoverLatency> LockMonitor::handover_latency(const LockStatus& l
   return HandoverLatency{.time = time, .is_below_resolution = false};
 }
 
-std::vector<ChainedLock> LockMonitor::visible_locks() const {
+std::vector<ChainedHolder> LockMonitor::visible_holders() const {
   std::vector<const LockStatus*> locks;
   detail::AwaitedItems awaited_items;
   for (const auto& [name, sample] : samples_) {
     for (const LockStatus& lock : sample.locks) locks.push_back(&lock);
     awaited_items.insert(sample.awaited_items.begin(), sample.awaited_items.end());
   }
-  std::vector<ChainedLock> rows = root_causes_first(locks, awaited_items);
-  std::erase_if(rows, [&](const ChainedLock& row) { return !scope_.contains(*row.lock); });
+  std::vector<ChainedHolder> rows = root_causes_first(locks, awaited_items);
+  std::erase_if(rows, [&](const ChainedHolder& row) { return !scope_.contains(*row.lock); });
   return rows;
 }
 

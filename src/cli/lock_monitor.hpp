@@ -48,8 +48,8 @@ class LockMonitor {
   /// The last samples, by the name of their server.
   [[nodiscard]] const std::map<std::string, ServerSample>& samples() const { return samples_; }
   [[nodiscard]] const Scope& scope() const { return scope_; }
-  /// Returns the locks in the scope, each above those that it blocks.
-  [[nodiscard]] std::vector<ChainedLock> visible_locks() const;
+  /// Returns the holders of the locks in the scope, each above those that it blocks.
+  [[nodiscard]] std::vector<ChainedHolder> visible_holders() const;
   /// Returns the fraction of updates in which the lock was held, counting from the update that
   /// first saw it.
   [[nodiscard]] double utilization(const LockStatus& lock) const;

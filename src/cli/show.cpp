@@ -131,9 +131,13 @@ std::string format_mode(const LockStatus& lock) {
 }
 
 std::string format_holder(const LockStatus& lock) {
-  const Participant& first = lock.holders.front();
-  std::string text = fmt::format("{}:{}{}", first.host, first.pid, format_note(first));
-  if (lock.holders.size() > 1) text += fmt::format(" and {} more", lock.holders.size() - 1);
+  return format_holder(lock, lock.holders.front(), lock.holders.size() - 1);
+}
+
+std::string format_holder(const LockStatus& lock, const Participant& holder,
+                          std::size_t unnamed_count) {
+  std::string text = fmt::format("{}:{}{}", holder.host, holder.pid, format_note(holder));
+  if (unnamed_count > 0) text += fmt::format(" and {} more", unnamed_count);
   if (!lock.owner.empty()) text += fmt::format(" as {}", lock.owner);
   const std::string mode = format_mode(lock);
   if (!mode.empty()) text += fmt::format(" ({})", mode);
@@ -174,7 +178,11 @@ std::string format_details(const LockStatus& lock, bool is_best_effort, bool use
                     : lock.lease_left ? "held"
                                       : "granted to a waiter that has not confirmed yet");
   if (!lock.owner.empty()) add_line("owner", lock.owner);
-  for (const Participant& holder : lock.holders) add_line("holder", format_participant(holder));
+  for (const Participant& holder : lock.holders) {
+    const bool shows_time = lock.holders.size() > 1 && holder.held_for;
+    add_line("holder", format_participant(holder) +
+                           (shows_time ? " for " + format_duration(*holder.held_for) : ""));
+  }
   if (!format_mode(lock).empty()) add_line("mode", format_mode(lock));
   if (!lock.owner.empty()) add_line("holds", std::to_string(lock.holders.size()));
   add_line("held for", format_if_known(lock.held_for));
@@ -204,14 +212,18 @@ std::vector<std::string> lock_table_header() {
   return {"KEY", "HOLDER", "HELD", "LEASE LEFT", "WAITERS", "USUAL HOLD"};
 }
 
-std::vector<std::string> lock_table_row(const LockStatus& lock) {
-  return {lock.key,
-          lock.reserved ? "(reserved) " + format_holder(lock) : format_holder(lock),
-          format_if_known(lock.held_for),
-          format_if_known(lock.lease_left),
-          std::to_string(lock.waiters.size()),
-          lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold)
-                                       : std::string(unknown_placeholder)};
+std::vector<std::string> lock_table_row(const LockStatus& lock, const Participant& holder,
+                                        std::size_t unnamed_count) {
+  // The state and the lease of a lock are those of its first holder.
+  const bool is_first = &holder == lock.holders.data();
+  return {
+      lock.key,
+      (is_first && lock.reserved ? "(reserved) " : "") + format_holder(lock, holder, unnamed_count),
+      format_if_known(holder.held_for),
+      format_if_known(is_first ? lock.lease_left : std::nullopt),
+      std::to_string(lock.waiters.size()),
+      lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold)
+                                   : std::string(unknown_placeholder)};
 }
 
 void add_moves_to_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
@@ -226,7 +238,7 @@ std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_s
   std::vector<std::vector<std::string>> rows{lock_table_header()};
   if (shows_server_column) rows.front().emplace_back("SERVER");
   for (const LockStatus& lock : locks) {
-    rows.push_back(lock_table_row(lock));
+    rows.push_back(lock_table_row(lock, lock.holders.front(), lock.holders.size() - 1));
     if (shows_server_column) rows.back().push_back(lock.server);
     add_moves_to_column(rows, lock);
   }

@@ -36,6 +36,9 @@ std::string error_message(std::string_view what);
 /// Returns "host:pid" of the first holder, then the number of others, the owner's name, and the
 /// mode.
 std::string format_holder(const LockStatus& lock);
+/// Names one holder, followed by how many others it stands for.
+std::string format_holder(const LockStatus& lock, const Participant& holder,
+                          std::size_t unnamed_count);
 /// Returns "shared" or "N of M slots", or an empty string for an exclusive lock.
 std::string format_mode(const LockStatus& lock);
 
@@ -45,7 +48,8 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
 
 std::string format_details(const LockStatus& lock, bool is_best_effort, bool use_color);
 std::vector<std::string> lock_table_header();
-std::vector<std::string> lock_table_row(const LockStatus& lock);
+std::vector<std::string> lock_table_row(const LockStatus& lock, const Participant& holder,
+                                        std::size_t unnamed_count);
 /// If a server list change moves the lock to another server, appends that server to the last row,
 /// and adds the heading "MOVES TO" if it is missing. Call this after all other cells of the row
 /// have been added.

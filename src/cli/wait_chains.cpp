@@ -15,7 +15,7 @@ namespace memcachedlock::cli {
 
 namespace {
 
-using Chains = std::unordered_map<const LockStatus*, ChainedLock>;
+using Chains = std::unordered_map<const LockStatus*, std::vector<ChainedHolder>>;
 
 std::chrono::milliseconds hold_time(const LockStatus& lock) {
   return lock.held_for.value_or(std::chrono::milliseconds(0));
@@ -55,35 +55,37 @@ Chains find_chains(std::span<const LockStatus* const> locks,
 
   Chains chains;
   for (const LockStatus* const lock : locks) {
-    std::vector<const LockStatus*>& waits_for = (chains[lock] = {lock}).waits_for;
+    std::vector<ChainedHolder>& holders = chains[lock];
     for (const Participant& holder : lock->holders) {
-      const LockStatus* const awaited = lock->reserved ? nullptr : awaited_by(holder);
-      if (awaited != nullptr && std::ranges::count(waits_for, awaited) == 0)
-        waits_for.push_back(awaited);
+      const bool is_reserved = lock->reserved && holders.empty();
+      holders.push_back({lock, &holder, is_reserved ? nullptr : awaited_by(holder)});
     }
+    std::ranges::stable_partition(holders, std::logical_not(), &ChainedHolder::waits_for);
   }
   return chains;
 }
 
-/// Moves the locks that `lock` waits for, and then `lock` itself, from `chains` to `rows`.
-void move_to_rows(const LockStatus* lock, Chains& chains, std::vector<ChainedLock>& rows) {
-  auto node = chains.extract(lock);
+/// Moves the holders of `lock` from `chains` to `rows`, each after those that it waits for.
+void move_to_rows(const LockStatus* lock, Chains& chains, std::vector<ChainedHolder>& rows) {
+  const auto node = chains.extract(lock);
   if (!node) return;
-  for (const LockStatus* const next : node.mapped().waits_for) move_to_rows(next, chains, rows);
-  rows.push_back(std::move(node.mapped()));
+  for (const ChainedHolder& holder : node.mapped()) {
+    move_to_rows(holder.waits_for, chains, rows);
+    rows.push_back(holder);
+  }
 }
 
 }  // namespace
 
-std::vector<ChainedLock> root_causes_first(std::span<const LockStatus* const> locks,
-                                           const detail::AwaitedItems& awaited_items) {
+std::vector<ChainedHolder> root_causes_first(std::span<const LockStatus* const> locks,
+                                             const detail::AwaitedItems& awaited_items) {
   Chains chains = find_chains(locks, awaited_items);
   std::vector<const LockStatus*> sorted(locks.begin(), locks.end());
   std::ranges::stable_sort(sorted, std::greater(), [&](const LockStatus* lock) {
-    const bool is_blocked = is_held_long(*lock) && !chains.at(lock).waits_for.empty();
+    const bool is_blocked = is_held_long(*lock) && chains.at(lock).back().waits_for != nullptr;
     return std::tuple(is_blocked, needs_attention(*lock), hold_time(*lock));
   });
-  std::vector<ChainedLock> rows;
+  std::vector<ChainedHolder> rows;
   for (const LockStatus* const lock : sorted) move_to_rows(lock, chains, rows);
   return rows;
 }

@@ -9,14 +9,16 @@
 
 namespace memcachedlock::cli {
 
-struct ChainedLock {
+struct ChainedHolder {
   const LockStatus* lock = nullptr;
-  std::vector<const LockStatus*> waits_for = {};  ///< The locks for which its holders are waiting.
+  const Participant* holder = nullptr;
+  const LockStatus* waits_for = nullptr;  ///< Null if the holder waits for nothing.
 };
 
-/// Returns `locks` in the order in which an operator should examine them: stuck chains, and then
-/// contended or overdue locks, the longest hold leading. Each lock follows those that it waits for.
-std::vector<ChainedLock> root_causes_first(std::span<const LockStatus* const> locks,
-                                           const detail::AwaitedItems& awaited_items);
+/// Returns the holders of `locks` in the order in which an operator should examine them: stuck
+/// chains, and then contended or overdue locks, the longest hold leading. Each holder follows those
+/// that it waits for.
+std::vector<ChainedHolder> root_causes_first(std::span<const LockStatus* const> locks,
+                                             const detail::AwaitedItems& awaited_items);
 
 }  // namespace memcachedlock::cli
