@@ -10,9 +10,10 @@ namespace memcachedlock::cli {
 
 namespace {
 
-// The timeout for listing the locks of one server. It is short because key presses and signals are
-// handled only after all servers have been queried.
-constexpr milliseconds listing_timeout{2'000};
+// A listing reads the names of all items, and a large cache has hundreds of millions.
+constexpr std::chrono::minutes listing_timeout{10};
+// The history of a lock that has been free for this many updates is dropped.
+constexpr int max_idle_updates = 10;
 
 ServerSample sample_of(const MemcachedClient& client, const ServerAddress& server) {
   ServerSample sample;
@@ -63,6 +64,9 @@ void LockMonitor::update() {
     sample = std::move(new_sample);
     record_history(sample, now);
   }
+  std::erase_if(histories_, [&](const auto& entry) {
+    return update_count_ - entry.second.last_seen_update_index >= max_idle_updates;
+  });
   updated_at_ = now;
   ++update_count_;
 }

@@ -45,15 +45,16 @@ class Screen {
     winsize size{};
     const bool has_window_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
     const std::size_t rows = has_window_size ? size.ws_row : 24;
-    const std::size_t columns = has_window_size && size.ws_col > 0 ? size.ws_col : 80;
-    std::string frame = "\x1b[H";
+    // With wrapping turned off, the terminal clips long lines. Only it knows how wide their
+    // characters are.
+    std::string frame = "\x1b[?7l\x1b[H";
     std::size_t row = 0;
     for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {
       const auto end = text.find('\n', start);
-      frame += truncate_line(text.substr(start, end - start), columns) + "\x1b[K\n";
+      frame += text.substr(start, end - start) + "\x1b[K\n";
       start = end + 1;
     }
-    print_and_flush(frame + "\x1b[J");
+    print_and_flush(frame + "\x1b[J\x1b[?7h");
   }
 
  private:
@@ -75,26 +76,6 @@ class Screen {
     } catch (const OutputError&) {
       // The terminal has been hung up, so there is nothing to restore.
     }
-  }
-
-  /// Truncates a line to `columns` characters. Color escape codes have no width, and a multibyte
-  /// UTF-8 character counts as one column.
-  static std::string truncate_line(const std::string& line, std::size_t columns) {
-    std::string result;
-    std::size_t width = 0;
-    for (std::size_t pos = 0; pos < line.size(); ++pos) {
-      if (line[pos] == '\x1b') {
-        const auto end = line.find('m', pos);
-        if (end == std::string::npos) break;
-        result += line.substr(pos, end - pos + 1);
-        pos = end;
-      } else {
-        const bool starts_utf8_character = (static_cast<unsigned char>(line[pos]) & 0xc0U) != 0x80;
-        if (starts_utf8_character) ++width;
-        if (width <= columns) result += line[pos];
-      }
-    }
-    return result;
   }
 
   // The terminal settings to restore. Empty while the full-screen view is not shown.
