@@ -293,7 +293,7 @@ TEST(Names, AnErrorSaysWhatTheNameResolvesTo) {
   with_names([](const Names& names) -> std::string {
     LocalServer server;
     server.stop();
-    names.point_to({"127.0.1.1"});
+    names.lead_to({"127.0.1.1"});
     const auto error_at = [&](const std::string& host) {
       const auto client = patient_client(host + ":" + std::to_string(server.port()));
       return message_of<mcl::Unavailable>([&] { (void)mcl::inspect(client, "key"); });
