@@ -66,5 +66,26 @@ TEST_F(RoundTrips, OfReadersAlone) {
   EXPECT_LT(interval_of(4, 7, call), 0.33);
 }
 
+TEST(EarlyIntroduction, HidesNoBreak) {
+  const sim::Server server;
+  const auto take_turn = [&](const Client& client, const std::function<void()>& step) {
+    mcl::with_lock(client, "key", [&] {
+      sim::sleep(50ms);
+      step();
+    })();
+  };
+  const auto start = [&](const std::function<void(const Client&)>& body) {
+    sim::Process process([&server, body] { body(Client(server.address())); });
+    sim::sleep(40ms);
+    return process;
+  };
+  const sim::Process first = start([&](const Client& client) { take_turn(client, [] {}); });
+  // Only this process has both waited for the key and released it to a sole waiter.
+  const sim::Process second = start([&](const Client& client) { take_turn(client, [] {}); });
+  const sim::Process third = start([&](const Client& client) {
+    EXPECT_THROW(take_turn(client, [&] { server.ask("delete memcachedlock:key"); }), mcl::LeaseLost);
+  });
+}
+
 }  // namespace
 }  // namespace round_trips_test

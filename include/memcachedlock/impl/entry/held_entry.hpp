@@ -101,7 +101,7 @@ struct HeldEntry {
   [[nodiscard]] bool needs_check_before_append(Clock::time_point now) const {
     return lock->cluster->options().best_effort || now - since > max_unchecked_hold;
   }
-  /// Tells the waiter directly behind us that we are about to release the lock. With
+  /// Tells the process that has introduced itself that we are about to release the lock. With
   /// `offers_handoff`, that waiter may start at once. Call it only after the work has ended.
   void announce_departure(bool offers_handoff) MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Unless the lease is
@@ -175,6 +175,7 @@ struct HeldEntry {
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 
   bool has_offered_handoff_ MCL_GUARDED_BY(mutex) = false;
+  bool has_announced_departure_ MCL_GUARDED_BY(mutex) = false;
 };
 
 /// Locks the mutexes of several entries for a batched request. All callers pass the entries in key
