@@ -91,6 +91,9 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
     lock.reserved = std::ranges::all_of(lock.holders, [&](const Participant& one) {
       return !holder.is(one) || std::ranges::count(reserving, one) > 0;
     });
+    // A listing names only the first holder.
+    std::ranges::stable_partition(lock.holders,
+                                  [&](const Participant& one) { return holder.is(one); });
   });
   return listing;
 }

@@ -39,10 +39,16 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 20> library_
      {"TlsOptions::key_file", "--tls-key"},
      {"TlsOptions::server_name", "--tls-name"}}};
 
+nlohmann::json json_of(const std::optional<milliseconds>& time) {
+  return time ? nlohmann::json(time->count()) : nlohmann::json(nullptr);
+}
+
 nlohmann::json json_of(const Participant& participant) {
   return {{"host", participant.host},
           {"pid", participant.pid},
           {"thread", participant.thread},
+          {"held_for_ms", json_of(participant.held_for)},
+          {"lease_left_ms", json_of(participant.lease_left)},
           {"note",
            participant.note.empty() ? nlohmann::json(nullptr) : nlohmann::json(participant.note)}};
 }
@@ -51,10 +57,6 @@ nlohmann::json json_of(const std::vector<Participant>& participants) {
   nlohmann::json result = nlohmann::json::array();
   for (const Participant& participant : participants) result.push_back(json_of(participant));
   return result;
-}
-
-nlohmann::json json_of(const std::optional<milliseconds>& time) {
-  return time ? nlohmann::json(time->count()) : nlohmann::json(nullptr);
 }
 
 std::string format_if_known(const std::optional<milliseconds>& time) {
@@ -214,13 +216,13 @@ std::vector<std::string> lock_table_header() {
 
 std::vector<std::string> lock_table_row(const LockStatus& lock, const Participant& holder,
                                         std::size_t unnamed_count) {
-  // The state and the lease of a lock are those of its first holder.
+  // The state of a lock is that of its first holder.
   const bool is_first = &holder == lock.holders.data();
   return {
       lock.key,
       (is_first && lock.reserved ? "(reserved) " : "") + format_holder(lock, holder, unnamed_count),
       format_if_known(holder.held_for),
-      format_if_known(is_first ? lock.lease_left : std::nullopt),
+      format_if_known(holder.lease_left),
       std::to_string(lock.waiters.size()),
       lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold)
                                    : std::string(unknown_placeholder)};
