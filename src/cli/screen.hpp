@@ -14,6 +14,10 @@
 
 namespace memcachedlock::cli {
 
+/// Returns the text with escape codes that make the terminal clip long lines instead of wrapping
+/// them. Only the terminal knows how wide their characters are.
+inline std::string clipped(const std::string& text) { return "\x1b[?7l" + text + "\x1b[?7h"; }
+
 /// A full-screen view that puts the terminal in noncanonical mode, so that key presses arrive
 /// without Enter. The destructor restores the terminal. A background process draws nothing, because
 /// changing the terminal settings would stop it with SIGTTOU.
@@ -45,16 +49,14 @@ class Screen {
     winsize size{};
     const bool has_window_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
     const std::size_t rows = has_window_size ? size.ws_row : 24;
-    // With wrapping turned off, the terminal clips long lines. Only it knows how wide their
-    // characters are.
-    std::string frame = "\x1b[?7l\x1b[H";
+    std::string frame = "\x1b[H";
     std::size_t row = 0;
     for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {
       const auto end = text.find('\n', start);
-      frame += text.substr(start, end - start) + "\x1b[K\n";
+      frame += "\x1b[K" + text.substr(start, end - start) + '\n';
       start = end + 1;
     }
-    print_and_flush(frame + "\x1b[J\x1b[?7h");
+    print_and_flush(clipped(frame + "\x1b[J"));
   }
 
  private:
