@@ -55,8 +55,9 @@ namespace detail {
 /// Joins the addresses with commas. parse_servers() sorts them, so all clients produce the same
 /// string.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string list_text(const std::vector<ServerAddress>& servers);
-/// Returns whether the host is a loopback address, or has last resolved to one in this process.
-[[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_loopback(const ServerAddress& server);
+/// Returns whether the host is a name whose last lookup in this process found only loopback
+/// addresses.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool resolves_to_loopback(const ServerAddress& server);
 /// Returns whether a connection to the server is actively refused within `limit`.
 MEMCACHEDLOCK_EXPORT bool refuses_connections(const ServerAddress& server,
                                               std::chrono::milliseconds limit) noexcept;

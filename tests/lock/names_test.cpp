@@ -301,7 +301,7 @@ TEST(Names, AnErrorSaysWhatTheNameResolvesTo) {
     if (error_at("127.0.0.1").contains("resolves")) return "an address is explained";
     const std::string error = error_at(name);
     if (!error.contains(name + " resolves to 127.0.1.1, which is a loopback address")) return error;
-    return mcl::detail::is_loopback({name, 1}) ? "" : "the name is not local";
+    return mcl::detail::resolves_to_loopback({name, 1}) ? "" : "the name is not local";
   });
 }
 

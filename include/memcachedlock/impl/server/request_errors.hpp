@@ -23,7 +23,8 @@ class RequestErrors {
   [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure,
                                                        bool has_responded_before) const;
 
-  [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
+  [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key,
+                                        bool was_refused = false) const;
   /// Throws Unavailable or ServerError.
   [[noreturn]] void throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
                                 std::string_view key) const;
