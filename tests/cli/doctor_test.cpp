@@ -2,6 +2,7 @@
 #include <gtest/gtest.h>
 
 #include <atomic>
+#include <deque>
 #include <format>
 #include <map>
 #include <sstream>
@@ -273,6 +274,9 @@ TEST(TwoNamesOfOneServer, AreRejectedWithoutRecordingTheList) {
   const Ended refused = run_at(list, {"run", "job", "--", "true"});
   EXPECT_EQ(refused.status, 76);
   EXPECT_TRUE(contains(refused.errors, advice));
+  std::deque<Program> crowd;
+  for (int count = 0; count < 12; ++count) crowd.emplace_back(command_line(list, {"run", "job", "--", "true"}));
+  for (Program& program : crowd) EXPECT_NE(program.wait().status, 0);
 
   EXPECT_FALSE(contains(run_at(corrected, {"doctor"}).output, advice));
   const Ended accepted = run_at(corrected, {"run", "job", "--", "true"});
