@@ -10,7 +10,6 @@ my $source = dirname(__FILE__) . '/..';
 my %id = map { realpath($_) => lc basename($_, '.md') }
   "$source/README.md", "$source/.github/CHANGES.md", "$source/src/PROTOCOL.md",
   glob("$source/examples/guide/*.md");
-$id{realpath("$source/examples/guide/README.md")} = 'manual';
 my $this = $id{realpath($path)};
 
 sub slug {

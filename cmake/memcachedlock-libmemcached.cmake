@@ -1,3 +1,7 @@
+# libmemcached comes from the first of these that exists: your PkgConfig::LIBMEMCACHED, your or Conan's
+# libmemcached::libmemcached, and pkg-config. Define your target before you add or find memcachedlock, and not inside
+# a function, where the search would look as if it had failed. A static target must also list libhashkit.
+
 # Our targets link libmemcached as memcachedlock::libmemcached, which this function defines.
 function(memcachedlock_use_libmemcached target)
   if(TARGET ${target} AND NOT TARGET memcachedlock::libmemcached)

@@ -27,7 +27,7 @@ using namespace std::chrono_literals;
 
 // Without these settings, a silent connection blocks its thread for many minutes after a failover.
 // Behind PgBouncer, omit target_session_attrs and set the timeouts in pgbouncer.ini
-// (guide/databases.md).
+// (handler/handler.hpp).
 constexpr const char* database_settings =
     "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1 "
     "target_session_attrs=read-write";

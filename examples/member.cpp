@@ -1,4 +1,4 @@
-// A class keeps the wrapper of its write function as a member. pages.cpp shows more, with tests.
+// A class keeps the wrapper of its write function as a member.
 #include <cstdio>
 #include <functional>
 #include <map>

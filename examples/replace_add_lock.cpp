@@ -3,6 +3,9 @@
 //
 // During the first deploy, the job needs the nodes of both locks. If the old lock is unreachable,
 // first_deploy() returns false as if another host held it, whereas the new lock throws Unavailable.
+//
+// Roll back one deploy at a time too. If the old lock is left to expire instead of being deleted,
+// set `at_least` to its TTL.
 #include <libmemcached-1.0/memcached.h>
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // A service that protects files with RAII guards and reentrant write functions.
-// guide/services.md explains the design.
+// guide/recipes.md explains the design.
 #include <unistd.h>
 
 #include <chrono>

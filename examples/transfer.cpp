@@ -46,7 +46,7 @@ int main() {
   }
   for (std::thread& thread : threads) thread.join();
 
-  memcachedlock::LockSet both(client, {"account/ann", "account/bob"});  // the same keys
+  memcachedlock::LockSet both(client, {"account/ann", "account/bob"});
   const std::lock_guard held(both);
   std::printf("ann has %d, bob has %d\n", ann.sum, bob.sum);
   return ann.sum == 100 && bob.sum == 100 ? 0 : 1;

@@ -44,7 +44,7 @@ if(TARGET memcachedlock_cli)
 endif()
 find_program(PROMTOOL promtool)
 if(PROMTOOL)
-  stage_test(manual NAME AlertRules COMMAND ${PROMTOOL} test rules ${monitoring}/alerts_test.yml)
+  stage_test(manual NAME AlertRules COMMAND ${PROMTOOL} test rules ${CMAKE_CURRENT_SOURCE_DIR}/integrations/alerts_test.yml)
 else()
   memcachedlock_left_out(promtool "the test of the alert rules is")
 endif()
@@ -53,7 +53,7 @@ endif()
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   stage_test(manual NAME Guide COMMAND ${packaging}/guide_test.sh ${PROJECT_SOURCE_DIR})
   if(TARGET memcachedlock_cli)
-    foreach(page IN ITEMS command-line server-list)
+    foreach(page IN ITEMS command-line high-availability)
       stage_test(manual NAME Guide.${page} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/with_three_servers.sh
         ${packaging}/transcript_test.sh ${examples}/guide/${page}.md $<TARGET_FILE:memcachedlock_cli>)
     endforeach()
@@ -96,12 +96,40 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   endif()
 endif()
 
+set(no_server MEMCACHEDLOCK_SERVERS=/nonexistent/socket)
+
+# integration_test(NAME PACKAGE TARGET...): the program must print what its comment "Prints:" says.
+function(integration_test name package)
+  foreach(target IN LISTS ARGN)
+    if(NOT TARGET ${target})
+      memcachedlock_left_out(${package} "the test ${name} is")
+      return()
+    endif()
+  endforeach()
+  add_executable(${name}_test integrations/${name}.cpp)
+  target_link_libraries(${name}_test PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${ARGN})
+  target_compile_options(${name}_test PRIVATE -O0)
+  stage_test(manual NAME Integration.${name} COMMAND ${packaging}/output_test.sh
+    ${CMAKE_CURRENT_SOURCE_DIR}/integrations/${name}.cpp $<TARGET_FILE:${name}_test>)
+endfunction()
+if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
+  pkg_check_modules(ROCKSDB QUIET IMPORTED_TARGET rocksdb)
+  find_package(Boost 1.81 QUIET CONFIG OPTIONAL_COMPONENTS fiber)
+  find_package(TBB QUIET CONFIG)
+  integration_test(fibers "Boost.Fiber 1.81 or TBB" Boost::fiber TBB::tbb)
+  integration_test(rocksdb RocksDB PkgConfig::ROCKSDB)
+  if(TARGET rocksdb_test)
+    stage_test(manual NAME Integration.rocksdb_without_memcached COMMAND ${packaging}/output_test.sh
+      ${CMAKE_CURRENT_SOURCE_DIR}/integrations/rocksdb.cpp env ${no_server} $<TARGET_FILE:rocksdb_test>)
+  endif()
+endif()
+
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   get_directory_property(all_examples DIRECTORY ${examples} BUILDSYSTEM_TARGETS)
   add_dependencies(manual_tests ${all_examples})
-  foreach(file IN ITEMS callbacks deadline event_loop expected fibers first_lock guard handler/handler keys long_work majority member monitoring/metrics
-      monitoring/warnings operations options orders outer_transaction postgres readers replace_add_lock restart rocksdb run_once service sqlite stampede
-      transfer two_processes version_column with_lock with_rlock with_zlock write_function)
+  foreach(file IN ITEMS callbacks event_loop expected first_lock guard handler/handler long_work majority member
+      monitoring/metrics monitoring/warnings outer_transaction postgres readers replace_add_lock run_once service stampede
+      transfer two_processes version_column with_rlock with_zlock write_function)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
       stage_test(manual NAME Guide.${name}
@@ -109,8 +137,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
     endif()
   endforeach()
   # The examples with a ZLock print the same while memcached is away.
-  set(no_server MEMCACHEDLOCK_SERVERS=/nonexistent/socket)
-  foreach(file IN ITEMS handler/handler outer_transaction rocksdb version_column with_zlock expected)
+  foreach(file IN ITEMS handler/handler outer_transaction version_column with_zlock expected)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
       stage_test(manual NAME Guide.${name}_without_memcached COMMAND ${packaging}/output_test.sh
@@ -118,7 +145,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
     endif()
   endforeach()
   if(TARGET example_postgres)
-    set_tests_properties(Guide.orders Guide.postgres
+    set_tests_properties(Guide.postgres
       Guide.handler Guide.handler_without_memcached
       Guide.version_column Guide.version_column_without_memcached
       PROPERTIES RESOURCE_LOCK pg_virtualenv SKIP_RETURN_CODE 77)
@@ -126,11 +153,6 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   if(TARGET memcachedlock_cli)
     stage_test(manual NAME Guide.worker COMMAND ${with_memcached} ${packaging}/leader_test.sh
       $<TARGET_FILE:example_worker> $<TARGET_FILE:memcachedlock_cli>)
-  endif()
-  if(TARGET example_sqlite)
-    stage_test(manual NAME Example.in_one_directory
-      COMMAND ${with_memcached} sh -c "cd \"$WORK\" && \"$0\" && \"$1\""
-        $<TARGET_FILE:example_outer_transaction> $<TARGET_FILE:example_sqlite>)
   endif()
   foreach(example IN ITEMS "catalog:100 objects" "quickstart:with_zlock +160 +0 +0 ")
     string(REGEX MATCH "^([^:]*):(.*)$" ignored ${example})
@@ -142,7 +164,6 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   endforeach()
   stage_test(manual NAME Example.run_once_skips_the_second_run
     COMMAND ${with_memcached} sh -c "\"$0\" && \"$0\" | grep skipped" $<TARGET_FILE:example_run_once>)
-  stage_test(manual NAME Example.pages COMMAND example_pages)
   stage_test(manual NAME Example.testing COMMAND example_testing)
   stage_test(manual NAME Example.without_memcached COMMAND example_first_lock
     PROPERTIES

@@ -1,6 +1,23 @@
 // A request handler that you can copy into your service. It updates PostgreSQL rows under
 // with_zlock, and keeps responding when a row is overloaded, a call is slow, a writer crashes or a
-// server fails. guide/databases.md explains its settings.
+// server fails. guide/databases.md explains the lock's options.
+//
+// The connection string needs these timeouts, or a request can hang for minutes after a failover:
+//
+//   connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1
+//
+// Set the statement timeout with `ALTER ROLE name SET statement_timeout = '2s'`, because PgBouncer
+// rejects it in a connection string. It does not apply to a commit that waits for a synchronous
+// standby. PostgreSQL's `max_connections` must cover the pools of all processes.
+//
+// If you connect directly, add `target_session_attrs=read-write`, which rejects a demoted primary.
+// Open connections are not checked again, so the handler discards one after a read-only error.
+//
+// Behind PgBouncer, omit `target_session_attrs`. PgBouncer responds with the state from its first
+// login, so a promoted standby would be rejected until you run RECONNECT. The timeouts above cover
+// only the connection to PgBouncer, so also set `query_timeout = 5` and `query_wait_timeout = 5` in
+// pgbouncer.ini. `query_timeout` applies to all clients, and also ends idle transactions and waits
+// for advisory locks, so use a separate PgBouncer if other clients need more time.
 #pragma once
 
 #include <array>
@@ -24,7 +41,7 @@ class AccountHandler {
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a libpq connection string with the settings from guide/databases.md.
+  /// `database` is a libpq connection string with the settings above.
   /// `servers` is the memcached server list.
   AccountHandler(std::string database, const std::string& servers)
       : pool_(std::move(database), /*size=*/16) {  // at least 2 * max_pending per hot key
@@ -131,6 +148,7 @@ class AccountHandler {
     return state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
   }
 
+  /// With any error status other than 500, nothing was written.
   static int status_of(const std::function<int()>& request) {
     try {
       return request();

@@ -1,3 +1,12 @@
+# Three lock servers with stable names. Never run a rolling update behind a single Service address, because the old and
+# the new server would both grant locks. guide/high-availability.md has the update procedure.
+# - Unless the feature gate MaxUnavailableStatefulSet is enabled, an update waits only for pods with a higher number, so
+#   it can stop a second server. Updates and `kubectl delete pod` also ignore the PodDisruptionBudget.
+# - With only three nodes, an evicted pod cannot start until you uncordon its node.
+# - Only a client starts the restart guard, so keep one running if only cron jobs use the servers.
+# - A service mesh hides the refused connection by which clients recognize a stopped server. One that proxies only TCP
+#   does not encrypt notifications, so use TLS if all traffic must be encrypted.
+# - In the namespace `shop`, a certificate for *.locks.shop.svc covers the servers, but one for *.locks does not.
 apiVersion: v1
 kind: Service
 metadata: {name: locks}

@@ -1,4 +1,5 @@
 # Apply lock-clients only if other policies already allow the rest of these pods' traffic, including DNS.
+# Label the client pods `memcachedlock: client`. Your network plugin must support `endPort`.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: lock-clients}

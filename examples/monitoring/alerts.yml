@@ -9,6 +9,10 @@
 #
 # The alerts for lock loss and different server lists fire on a single event. Alerts that a single
 # lost packet could trigger are delayed by a few minutes.
+#
+# Make the alert for a lost ZLock critical if your store does not detect conflicts.
+# MemcachedlockWaitTimeouts also counts failed try_lock() calls, so exclude the scopes in which those are normal.
+# Even a planned restart under majority locks can fire MemcachedlockWarns for ten minutes.
 groups:
   - name: memcachedlock
     rules:

@@ -23,8 +23,10 @@ class Cluster;
 /// A client for the memcached servers that store the locks.
 ///
 /// The client is thread-safe. Copies are cheap and share the connection pool. A forked child can
-/// use its parent's client, which then opens new connections. For a service with both fail-open and
-/// fail-closed locks, see "One client or two" in `guide/services.md`.
+/// use its parent's client, which then opens new connections.
+///
+/// One client can serve all locks of a process. Create a second one only to give with_zlock()
+/// shorter network timeouts or a shared cache, and keep fail-closed locks on the first.
 ///
 /// With several servers, each key maps to one home server, regardless of the order of the server
 /// list. There is no failover: while a server is down, its keys are unavailable. For high

@@ -63,7 +63,9 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
 /// - A server was down when a new server list was first used.
 /// - A server was down when a client requested a longer lease than any used before.
 ///
-/// With OnUnavailable::proceed, an acquisition continues without the lock instead of throwing.
+/// memcached may still have stored the lock, which then blocks the key until the library removes it
+/// in the background or it expires. With OnUnavailable::proceed, an acquisition continues without
+/// the lock instead of throwing.
 class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
  public:
   using Error::Error;
@@ -158,7 +160,8 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
 /// the key's holder is the calling thread or is waiting, directly or indirectly, for a lock of that
 /// thread. A fail-open ZLock never throws for such a cycle, but runs unlocked. A lock counts as its
 /// acquiring thread's until the object is moved, so move a lock that another thread will release.
-/// See `guide/nesting.md` for the deadlocks that are not detected.
+/// A second shared hold that queues behind a writer is also a cycle, even if the writer would time
+/// out. See "Some deadlocks are not detected" in `src/PROTOCOL.md`.
 class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;
@@ -170,13 +173,14 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
 /// concurrently.
 ///
 /// The meaning depends on where it is thrown:
-/// - From with_lock(), the function has already returned, and its writes are not undone.
+/// - From with_lock(), the function has already returned, and its writes are not undone. Its result
+///   is discarded, so store it in a variable of the caller if you need it.
 /// - From fence(), the transaction has not committed. Abort it and start again.
 /// - From an RLock, the owner tried to reenter the lock after losing the lease.
 ///
 /// The message names the likely cause. A longer lease (LockOptions::timeout) survives longer
 /// outages and pauses of the process. To keep a former holder's writes out of a database, call
-/// fence() in each transaction. See `guide/leases.md`.
+/// fence() in each transaction. See `guide/guarantees.md`.
 class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;

@@ -16,7 +16,7 @@ namespace memcachedlock {
 /// Each exclusive holder of a key gets a higher token than all earlier holders, even across a
 /// memcached restart. A holder that is paused for longer than its lease may write without knowing
 /// that it has lost the lock. A store that remembers the highest token per key can reject that
-/// write, as fence() does for PostgreSQL and SQLite. See `guide/fences.md`.
+/// write, as fence() does for PostgreSQL and SQLite. See `guide/guarantees.md`.
 ///
 /// Holders of a shared lock may have equal tokens, and the tokens of semaphore holders are
 /// unordered. To detect a stale reader, compare its token with the highest token of any writer.

@@ -1,5 +1,6 @@
 // Makes the public enums, FencingToken, Key and ServerAddress formattable with fmt, as they are
-// with std::format(). An application that includes this header must link fmt itself.
+// with std::format(). An application that includes this header must link fmt itself. With either
+// library, your own formatter takes precedence if it names the type or is specialized for `char`.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -34,6 +34,14 @@ struct OwnHolds {};
 /// The class meets the standard *TimedLockable* and *SharedTimedLockable* requirements, so it works
 /// with std::lock_guard, std::unique_lock, std::shared_lock and a std::scoped_lock of one lock.
 ///
+///
+/// Finish all work under locks before `main()` returns or you call `exit()`. Renewal continues
+/// while static objects are destroyed, so set LockOptions::max_hold if an exit can hang.
+///
+/// Constructing a lock does not acquire it, so `-Wall` reports a lock or a wrapper that is never
+/// used. The warning is a false alarm if your own function returns an acquired lock. Do not remove
+/// that variable, or the work runs unlocked. Mark it `[[maybe_unused]]`, or define
+/// `MEMCACHEDLOCK_NO_UNUSED_WARNINGS`.
 /// @warning Do not pass several locks to `std::scoped_lock` or `std::lock`, which starve under
 /// contention and ignore LockOptions::max_wait. Both wait for one lock, call try_lock() on the
 /// others, and start over if a try_lock() fails. Because try_lock() cannot overtake the waiters in

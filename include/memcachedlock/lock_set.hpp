@@ -42,10 +42,18 @@ namespace memcachedlock {
 /// Up to 256 short, uncontended keys on the same server, or about 50 of the longest, are acquired
 /// in one round trip. A batch has at most 32 keys in best-effort mode and with the binary protocol.
 /// With LockOptions::majority, an acquire that is asynchronous or cannot wait takes two round trips
-/// per key. See `guide/multi-key-locks.md`.
+/// per key. See `guide/lock-modes.md`.
 ///
 /// A renewed majority set acquires its third replicas in background threads, about 170 for 1,000
 /// keys at a round trip of 10 ms. set_thread_limit() limits their number.
+///
+/// In an outage, sets behave as follows:
+/// - If the server of a key is unreachable, the set releases its other keys and throws Unavailable.
+///   With OnUnavailable::proceed, and in with_zlock(), it locks the keys that it can reach.
+/// - If a server freezes, the set can hold its other keys for one network timeout. Choose a lease
+///   well above that timeout, or the set can time out on uncontended keys.
+/// - Keys stay locked until their lease expires if the process exits while it is acquiring them, or
+///   releasing them on a frozen server.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet : public LockBase {
  public:
   /// The maximum number of keys in a set.

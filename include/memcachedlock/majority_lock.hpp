@@ -47,6 +47,10 @@ namespace memcachedlock {
 /// must not contain both `a` and `^1^a`, whose token names would collide.
 ///
 /// See `guide/high-availability.md`.
+///
+/// Clients avoid a server once it is more than twice as slow as the others plus 10 ms. If the
+/// servers are split between regions, clients in the region with one server can therefore get only
+/// a small share of a hot key's grants.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED MajorityLock : public LockSet {
  public:
   /// Constructs an unlocked lock without contacting memcached.

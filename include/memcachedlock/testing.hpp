@@ -20,7 +20,15 @@ namespace memcachedlock::testing {
 /// It supports all lock types, runs in real time, and accepts connections from child processes. For
 /// a MajorityLock, join the addresses of three servers with commas. It implements only the commands
 /// that locks, inspect() and break_lock() need, so list_locks() and diagnose() do not work with it.
-/// See `guide/testing.md`.
+/// Neither does TLS. See "Unit testing" in `guide/recipes.md`.
+///
+/// - To test a hang, give the client a short ClientOptions::operation_timeout.
+/// - To test a restart, acquire a lock first, because a new client waits only for the restart
+///   pause. Set `restart_window` and `timeout` to 2 s to shorten the guard.
+/// - To test a majority lock, acquire it once before you stop a server.
+/// - LockOptions::at_least keeps its client alive, so such tests should share a server and a
+///   client.
+/// - Avoid `using namespace memcachedlock`, because GoogleTest also has a namespace `testing`.
 ///
 /// Thread-safe. In a forked child, functions that modify the server throw std::system_error.
 class MEMCACHEDLOCK_EXPORT Server {
@@ -59,8 +67,13 @@ class MEMCACHEDLOCK_EXPORT Server {
 
   /// Simulates lock loss by removing a lock's holders, as break_lock() does.
   ///
-  /// A holder detects the loss on its next renewal, extend() or release(). For a MajorityLock, call
-  /// this function on all three servers. One of them may have no holder, because two are a quorum.
+  /// A holder detects the loss on its next renewal, extend() or release(). If the code under
+  /// test constructs its own RLock, extend a second one with the same client, key and thread. If it
+  /// constructs a Lock, wait for the client's observer to get EventKind::lost, which takes up to a
+  /// third of the lease.
+  ///
+  /// For a MajorityLock, call this function on all three servers. One of them may have no holder,
+  /// because two are a quorum.
   /// @param key The key of the lock.
   /// @param scope The lock's LockOptions::scope.
   /// @param prefix The ClientOptions::prefix of the lock's client.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # guide_test.sh SOURCE: checks the snippets of README.md and examples/guide/. The line before a snippet ends with
 # a link to its file, and a colon. Each paragraph of the snippet must stand in that file, in the same order and
-# with any indentation. A snippet has at most 15 lines, except on the two pages that show a whole program.
+# with any indentation. A snippet has at most 15 lines.
 # A YAML snippet is checked only if it has such a link.
 set -euo pipefail
 cd "$1"
@@ -11,9 +11,8 @@ perl -MFile::Basename -e '
   sub fail { print "@_\n"; $status = 1 }
   sub contents { open(my $file, "<", $_[0]) or die "$_[0]: $!\n"; local $/; <$file> }
   sub unindented { "\n$_[0]" =~ s/^ +//gmr }
-  my %most = ("README.md" => 18, "examples/guide/getting-started.md" => 25);
   for my $page ("README.md", glob "examples/guide/*.md") {
-    my ($text, $most) = (contents($page), $most{$page} // 15);
+    my ($text, $most) = (contents($page), 15);
     while ($text =~ /(?:\]\(([^)]+)\):\n)?^```(cpp|python|crontab|yaml)\n(.*?)^```$/gms) {
       my ($link, $language, $snippet) = ($1, $2, $3);
       next if !$link && $language eq "yaml";

@@ -24,7 +24,7 @@ assert service["clusterIP"] == "None"
 assert service["selector"] == servers["selector"]["matchLabels"] == server_labels
 assert {"-M", "-F"} <= set(servers["template"]["spec"]["containers"][0]["args"])
 
-guide = (pathlib.Path(directory).parent / "guide/kubernetes.md").read_text()
+guide = (pathlib.Path(directory).parent / "guide/high-availability.md").read_text()
 guard = int(re.search(r"leases of (\d+) s", guide)[1])
 dns_cache, poll_interval, clock_error = 30, guard / 6, 5
 [server] = servers["template"]["spec"]["containers"]

@@ -5,7 +5,7 @@ set -euo pipefail
 expected=$(sed -E '1,/^(\/\/|#) Prints:$/d; s/^(\/\/|#) //' "$1")
 beside=()
 case ${1##*/} in
-  handler.cpp | orders.cpp | postgres.cpp | version_column.cpp) beside=(pg_virtualenv -t -o fsync=off) ;;
+  handler.cpp | postgres.cpp | version_column.cpp) beside=(pg_virtualenv -t -o fsync=off) ;;
 esac
 [ ${#beside[@]} = 0 ] || "$(dirname "$0")/../support/need_program.sh" "${beside[0]}"
 # shellcheck disable=SC2016  # expanded inside

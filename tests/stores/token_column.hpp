@@ -11,9 +11,9 @@
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
-/// Returns the SQL statement of fences.md that begins with `start`.
+/// Returns the SQL statement of guarantees.md that begins with `start`.
 inline std::string statement_of_manual(const std::string& start) {
-  std::ifstream file(MEMCACHEDLOCK_GUIDE "/fences.md");
+  std::ifstream file(MEMCACHEDLOCK_GUIDE "/guarantees.md");
   std::string page;
   std::getline(file, page, '\0');
   const auto begin = page.find('\n' + start);

@@ -1,4 +1,4 @@
-// The table of outcomes in functions.md, with deadlines and try_call(), for each wrapper.
+// The outcomes of a wrapped call, with deadlines and try_call(), for each wrapper.
 #include <stdexcept>
 
 #include "scenario.hpp"

@@ -252,7 +252,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
   if (!is_comparable) sim::fail("two holders of {} have no token in common", key_name(key));
 }
 
-/// The two cases in which tokens may fall, by "What this assumes" in guarantees.md.
+/// The two cases in which tokens may fall, by "Fencing tokens" in guarantees.md.
 bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const {
   // A late answer may grant the lock when its server has ended already.
   for (Time loss = fleet_.next_memory_loss(hold.asked); loss != sim::never && may_skip_pause(plan_, hold);

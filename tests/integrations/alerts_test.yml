@@ -1,5 +1,5 @@
 # promtool test rules alerts_test.yml
-rule_files: [alerts.yml]
+rule_files: [../../examples/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
