@@ -41,3 +41,37 @@ END
         (.[] | (.[] | \"\($x) \(.$figure)\"), \"e\")" "$json"
   } | gnuplot
 }
+
+# hot_key_chart SVG: bars of the calls per second between processes, from the output of hot_key_benchmark on standard input.
+hot_key_chart() {
+  # The first table has the throughput. Its columns for two and for eight hosts are the fourth and the third.
+  local rows
+  # shellcheck disable=SC2016  # Markdown
+  rows=$(tr -d '`' | awk -F ' *[|] *' '
+    $2 ~ /^(with_zlock|with_lock|Redis BLPOP|pg_advisory_lock|FOR UPDATE)$/ && !seen[$2]++ {
+      printf "\"%s\" %d %d\n", $2, $6, $5
+    }')
+  gnuplot <<END
+\$rows << ROWS
+$rows
+ROWS
+set terminal svg size 680,320 font "sans-serif,14" noenhanced
+set output "$1"
+grey = "#808080"
+set title "Calls per second on one hot key" textcolor rgb grey
+set key below textcolor rgb grey
+set border 1 linecolor rgb grey
+set xtics nomirror scale 0 textcolor rgb grey
+unset ytics
+set xrange [-0.6:4.6]
+set yrange [0:*]
+set offsets 0, 0, 25, 0
+set style fill solid noborder
+set boxwidth 0.36
+plot \$rows using (\$0 - 0.19):2 with boxes linecolor rgb "#3b82f6" title "2 processes", \\
+  "" using (\$0 + 0.19):3 with boxes linecolor rgb "#e07b39" title "8 processes", \\
+  "" using (\$0 - 0.19):2:2 with labels offset 0,0.6 textcolor rgb grey notitle, \\
+  "" using (\$0 + 0.19):3:3 with labels offset 0,0.6 textcolor rgb grey notitle, \\
+  "" using 0:(NaN):xtic(1) notitle
+END
+}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # run.sh [ROUNDS [MILLISECONDS]]: installs what is needed (as root, on Debian 12), builds in release
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
-# the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the chart beside that page.
+# the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the charts beside that page.
 # run.sh --hot-key [ROUNDS [MILLISECONDS]]: builds and runs only hot_key_benchmark, which needs root.
 # --lock-kinds, --quorum and --recovery do the same for the benchmarks of those names.
 # run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
@@ -116,7 +116,11 @@ $programs/uncontended_benchmark
 $programs/threads_benchmark
 $programs/quorum_benchmark || [ $? = $skipped ]
 $programs/recovery_benchmark || [ $? = $skipped ]
-$programs/hot_key_benchmark "$@" || [ $? = $skipped ]
+if $programs/hot_key_benchmark "$@" | tee "$work/hot_key.md"; then
+  hot_key_chart examples/guide/hot_key.svg <"$work/hot_key.md"
+else
+  [ $? = $skipped ]
+fi
 $programs/lock_kinds_benchmark "$@" || [ $? = $skipped ]
 burst=$build/burst.json
 $programs/burst_benchmark $burst
