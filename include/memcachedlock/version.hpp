@@ -1,6 +1,6 @@
 // The library version. CMakeLists.txt reads it from these three lines.
 #pragma once
 
-#define MEMCACHEDLOCK_VERSION_MAJOR 3
+#define MEMCACHEDLOCK_VERSION_MAJOR 4
 #define MEMCACHEDLOCK_VERSION_MINOR 0
 #define MEMCACHEDLOCK_VERSION_PATCH 0
