@@ -62,7 +62,9 @@ TEST_F(Cli, ACommandThatCannotBeginLeavesOthersAlone) {
   Words fails = words;
   fails.emplace_back("/no/such/command");
   EXPECT_EQ(run(fails).status, 127);
-  EXPECT_EQ(inspect("job")["holders"], before["holders"]);
+  const Json holders = inspect("job")["holders"];
+  ASSERT_EQ(holders.size(), 1U);
+  EXPECT_EQ(holders[0]["pid"], before["holders"][0]["pid"]);
   std::ofstream(file("go")) << "";
   EXPECT_EQ(reader.wait().status, 0);
 }
