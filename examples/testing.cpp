@@ -17,8 +17,7 @@ const auto send_invoices =  // the code under test
 struct Invoices : testing::Test {
   Invoices() { memcachedlock::set_default_client(client); }
   memcachedlock::testing::Server server;
-  // Use the same mode as your application, because the modes handle restarts differently.
-  const memcachedlock::MemcachedClient client{server.address(), {.best_effort = false}};
+  const memcachedlock::MemcachedClient client{server.address()};
 };
 
 TEST_F(Invoices, ALostLockIsReported) {
