@@ -72,38 +72,27 @@ void notify_with_text(const ClientOptions& options, const std::string& text,
       [&] { return [deliver, text](Observer& observer) { deliver(observer, text); }; });
 }
 
-/// An Event that owns its strings, so that it can be delivered later.
-class OwningEvent {
- public:
-  explicit OwningEvent(const Event& event)
-      : event_(event),
-        key_(event.key),
-        scope_(event.scope),
-        server_(event.server),
-        detail_(event.detail) {}
-  void operator()(Observer& observer) const {
-    Event event = event_;
-    event.key = key_;
-    event.scope = scope_;
-    event.server = server_;
-    event.detail = detail_;
-    observer.on_event(event);
-  }
-
- private:
-  Event event_;
-  std::string key_;
-  std::string scope_;
-  std::string server_;
-  std::string detail_;
-};
+/// Returns a function that delivers `event`. It owns the event's strings, so it can be called
+/// later.
+auto owning_delivery_of(const Event& event) {
+  return
+      [event, key = std::string(event.key), scope = std::string(event.scope),
+       server = std::string(event.server), detail = std::string(event.detail)](Observer& observer) {
+        Event copy = event;
+        copy.key = key;
+        copy.scope = scope;
+        copy.server = server;
+        copy.detail = detail;
+        observer.on_event(copy);
+      };
+}
 
 }  // namespace
 
 void notify_observer(const ClientOptions& options, const Event& event) noexcept {
   notify(
       options, [&](Observer& observer) { observer.on_event(event); },
-      [&] { return OwningEvent(event); });
+      [&] { return owning_delivery_of(event); });
 }
 
 void notify_round_trip(const ClientOptions& options, const std::string& server,
