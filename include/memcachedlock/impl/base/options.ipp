@@ -7,22 +7,14 @@
 
 namespace memcachedlock {
 
-namespace {
-
-std::uint64_t next_owner_number() {
-  // The counter starts at a random value because a process may contain two copies of the library,
-  // whose owner ids must not collide.
-  static std::atomic<std::uint64_t> number{detail::random_bits() >> 1U};
-  return ++number;
-}
-
-}  // namespace
-
 OwnerId OwnerId::this_thread() { return {}; }
 
 OwnerId OwnerId::unique() {
+  // The counter starts at a random value because a process may contain two copies of the library,
+  // whose owner ids must not collide.
+  static std::atomic<std::uint64_t> last_number{detail::random_bits() >> 1U};
   OwnerId owner;
-  owner.number_ = next_owner_number();
+  owner.number_ = ++last_number;
   return owner;
 }
 

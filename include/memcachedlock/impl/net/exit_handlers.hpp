@@ -17,8 +17,6 @@ class OpenSslExitGuard {
 
   /// Returns false once OpenSSL's cleanup has begun, after which OpenSSL must not be called.
   [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
-  /// Throws Failure unless is_usable().
-  void require() const;
   /// Frees OpenSSL's state for the calling thread. Otherwise it would be freed at thread exit,
   /// which could race with OpenSSL's global cleanup.
   void free_thread_state() const noexcept;

@@ -88,12 +88,6 @@ OpenSslExitGuard::OpenSslExitGuard() noexcept {
 
 OpenSslExitGuard::~OpenSslExitGuard() { --openssl_guard_count; }
 
-void OpenSslExitGuard::require() const {
-  if (!is_usable_)
-    throw Failure(Failure::Kind::disconnected,
-                  "OpenSSL has been shut down; stop the thread earlier");
-}
-
 void OpenSslExitGuard::free_thread_state() const noexcept {
   const ForkBlocker fork_blocker;
   if (is_usable_) OPENSSL_thread_stop();

@@ -21,7 +21,11 @@ namespace {
 
 /// An OpenSslScope that throws if OpenSSL can't be used.
 struct CheckedOpenSslScope : OpenSslScope {
-  CheckedOpenSslScope() { require(); }
+  CheckedOpenSslScope() {
+    if (!is_usable())
+      throw Failure(Failure::Kind::disconnected,
+                    "OpenSSL has been shut down; stop the thread earlier");
+  }
 };
 
 std::string certificate_advice(long verify_result, const std::string& name) {
