@@ -99,8 +99,8 @@ std::uint64_t ClockReading::time_based_fencing_epoch() const noexcept {
 bool ServerClock::add(const ClockReading& reading) {
   const std::int64_t server_start_time = reading.time - reading.uptime;
   const MutexLock lock(atfork_mutex);
-  if (reading.sent_at <= last_reading_sent_at_) return false;
-  const bool is_new_incarnation = last_reading_sent_at_ == Clock::time_point::min() ||
+  if (reading.sent_at <= last_reading_.sent_at) return false;
+  const bool is_new_incarnation = last_reading_.sent_at == Clock::time_point::min() ||
                                   server_start_time != last_reading_.time - last_reading_.uptime ||
                                   reading.pid != last_reading_.pid;
   const Offset offset = is_new_incarnation ? first_offset(reading)
@@ -109,7 +109,6 @@ bool ServerClock::add(const ClockReading& reading) {
   server_clock_offset_.store(offset, std::memory_order_relaxed);
   last_interval_ = is_new_incarnation ? nanoseconds(0) : reading.sent_at - last_reading_.sent_at;
   last_reading_ = reading;
-  last_reading_sent_at_ = reading.sent_at;
 
   if (!is_new_incarnation && !needs_reading(reading.sent_at)) return false;
   const bool is_doubtful = is_new_incarnation || offset - offset_of(reading) > max_tick_interval;
@@ -179,7 +178,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 std::int64_t ServerClock::approximate_time() const {
   if (!uses_readings()) return min_wall_clock_seconds();
   const MutexLock lock(atfork_mutex);
-  if (last_reading_sent_at_ == Clock::time_point::min()) return -1;
+  if (last_reading_.sent_at == Clock::time_point::min()) return -1;
   const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);
   return last_reading_.time + elapsed.count();
 }
