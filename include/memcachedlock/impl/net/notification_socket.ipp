@@ -12,6 +12,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <cassert>
 #include <cerrno>
 #include <cstring>
@@ -101,18 +102,10 @@ struct SocketAddress {
   [[nodiscard]] bool is_loopback() const;
 
   static SocketAddress of(const in_addr& host, in_port_t port) {
-    sockaddr_in address{};
-    address.sin_family = AF_INET;
-    address.sin_addr = host;
-    address.sin_port = port;
-    return copy(address);
+    return copy(sockaddr_in{AF_INET, port, host, /*sin_zero=*/{}});
   }
   static SocketAddress of(const in6_addr& host, in_port_t port) {
-    sockaddr_in6 address{};
-    address.sin6_family = AF_INET6;
-    address.sin6_addr = host;
-    address.sin6_port = port;
-    return copy(address);
+    return copy(sockaddr_in6{AF_INET6, port, /*sin6_flowinfo=*/0, host, /*sin6_scope_id=*/0});
   }
 
  private:
@@ -144,8 +137,7 @@ bool SocketAddress::is_loopback() const {
 /// example, 127.0.0.1:5000 becomes `7f000001.5000`.
 std::string encode(const SocketAddress& endpoint) {
   const auto format_host_and_port = [](const auto& host, in_port_t port) {
-    std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
-    std::memcpy(bytes.data(), &host, sizeof host);
+    const auto bytes = std::bit_cast<std::array<unsigned char, sizeof host>>(host);
     return fmt::format("{:02x}.{}", fmt::join(bytes, ""), ntohs(port));
   };
   if (endpoint.family() == AF_INET) {
@@ -174,9 +166,7 @@ std::optional<SocketAddress> decode(std::string_view text) {
     std::memcpy(&host, bytes.data(), sizeof host);
     return SocketAddress::of(host, htons(*port));
   }
-  in6_addr host{};
-  std::memcpy(&host, bytes.data(), sizeof host);
-  return SocketAddress::of(host, htons(*port));
+  return SocketAddress::of(std::bit_cast<in6_addr>(bytes), htons(*port));
 }
 
 std::string encoded_host_of(std::string_view address) {

@@ -14,13 +14,13 @@ namespace {
 
 constinit Mutex fork_gate_mutex;
 std::atomic<int> fork_blocker_count{0};
-std::atomic<Clock::rep> last_blocker_created_at{0};
+constinit std::atomic<Clock::time_point> last_blocker_created_at{};
 
 }  // namespace
 
 ForkBlocker::ForkBlocker() noexcept {
   const MutexLock lock(fork_gate_mutex);
-  last_blocker_created_at = Clock::now().time_since_epoch().count();
+  last_blocker_created_at = Clock::now();
   ++fork_blocker_count;
 }
 
@@ -30,11 +30,9 @@ ForkBlocker::~ForkBlocker() { --fork_blocker_count; }
 // thread-safety analysis for them, because the fork handlers call them as a pair from one thread.
 void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
   fork_gate_mutex.lock();
-  using std::chrono::milliseconds;
-  constexpr Clock::duration max_wait = milliseconds(300);
+  constexpr std::chrono::milliseconds max_wait{300};
   constexpr timespec poll_interval{0, 1'000'000};
-  while (fork_blocker_count > 0 &&
-         Clock::now().time_since_epoch().count() - last_blocker_created_at < max_wait.count()) {
+  while (fork_blocker_count > 0 && Clock::now() < last_blocker_created_at.load() + max_wait) {
     nanosleep(&poll_interval, nullptr);
   }
 }
