@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <mutex>
 
+#include "memcachedlock/detail/calls/call_then.hpp"
+
 namespace memcachedlock::detail {
 
 void ThreadWaker::wake() {
@@ -31,28 +33,15 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     sleep(until, nullptr, unlimited_sleep);
     return;
   }
-  /// Only one waiting thread at a time reads the notification socket. This class registers the
-  /// calling thread as a candidate for that role, and its destructor unregisters the thread even
-  /// after pthread_cancel().
-  class ReaderScope {
-   public:
-    ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)
-        : socket_(notification_socket), waker_(waker) {
-      {
-        const MutexLock lock(waker.mutex_);
-        waker.is_socket_reader_ = false;
-      }
-      if (notification_socket.add_reader(waker)) waker.take_over();
-    }
-    ~ReaderScope() { socket_.remove_reader(waker_); }
-    ReaderScope(const ReaderScope&) = delete;
-    ReaderScope& operator=(const ReaderScope&) = delete;
-
-   private:
-    NotificationSocket& socket_;
-    ThreadWaker& waker_;
-  };
-  const ReaderScope scope(*notification_socket, *this);
+  // Only one waiting thread at a time reads the notification socket. Register this thread as a
+  // candidate for that role, and unregister it even after pthread_cancel().
+  {
+    const MutexLock lock(mutex_);
+    is_socket_reader_ = false;
+  }
+  if (notification_socket->add_reader(*this)) take_over();
+  const auto unregister = [&]() noexcept { notification_socket->remove_reader(*this); };
+  const ScopeExit at_exit(unregister);
   sleep(until, notification_socket, unlimited_sleep);
 }
 
