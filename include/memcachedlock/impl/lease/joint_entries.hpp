@@ -28,9 +28,8 @@ class JointEntries final : private RenewedEntry::LeaseEntries {
   [[nodiscard]] RenewedEntry& first() noexcept { return first_entry_; }
   [[nodiscard]] const RenewedEntry& first() const noexcept { return first_entry_; }
   /// Calls `f` with each entry that has not been dropped.
-  template <class F>
-  void for_each(const F& f) {
-    for (RenewedEntry* renewed_entry = &first_entry_; renewed_entry != nullptr;
+  void for_each(this auto& self, const auto& f) {
+    for (auto* renewed_entry = &self.first_entry_; renewed_entry != nullptr;
          renewed_entry = renewed_entry->next()) {
       if (renewed_entry->held_entry.is_needed.load()) f(*renewed_entry);
     }

@@ -70,11 +70,7 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first_s
   }
   const auto positions = std::span(key_positions_).first(count);
   std::ranges::sort(positions, {}, &KeyPosition::hash);
-  const auto is_same_key = [](const KeyPosition& one, const KeyPosition& other) {
-    return one.hash == other.hash;
-  };
-  count = static_cast<std::size_t>(std::ranges::unique(positions, is_same_key).begin() -
-                                   positions.begin());
+  count -= std::ranges::unique(positions, {}, &KeyPosition::hash).size();
 
   KeyQueues& key_queues = KeyQueues::instance();
   const MutexLock lock(key_queues.mutex);
