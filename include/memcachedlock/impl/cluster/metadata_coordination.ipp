@@ -193,12 +193,10 @@ void MetadataCoordination::report_restart(Server& server, const Key& key,
                                           milliseconds lost_lease_duration) {
   check_former_addresses(membership_tracker_, server, key);
   if (!options_.observer) return;
-  Event event;
-  event.kind = EventKind::restart_seen;
-  event.server = server.name();
-  event.duration = lost_lease_duration;
-  event.token = FencingToken{server.restart_tracker().fencing_epoch(), 0};
-  notify_observer(options_, event);
+  notify_observer(options_, {.kind = EventKind::restart_seen,
+                             .server = server.name(),
+                             .duration = lost_lease_duration,
+                             .token = {server.restart_tracker().fencing_epoch(), 0}});
 }
 
 Admission MetadataCoordination::apply_restart_guard(Server& server, const Key& key,

@@ -252,12 +252,10 @@ void KeyLease::notify(const RoutedLock& lock_at_server, Event event) const noexc
 
 void KeyLease::notify_released(Release outcome) const noexcept {
   if (!spec().cluster->options().observer) return;
-  Event event;
-  event.kind = EventKind::released;
-  event.duration = Clock::now() - renewal_policy_.since();
-  event.detail = outcome == Release::unavailable ? "unavailable" : "";
-  event.release = outcome;
-  notify(lock_, event);
+  notify(lock_, {.kind = EventKind::released,
+                 .duration = Clock::now() - renewal_policy_.since(),
+                 .detail = outcome == Release::unavailable ? "unavailable" : "",
+                 .release = outcome});
 }
 
 void KeyLease::start_watchdog() {
