@@ -59,7 +59,6 @@ class LeaseRenewal {
   /// server has dropped the write, which a full one does without a response.
   [[nodiscard]] bool was_write_dropped() const noexcept { return was_write_dropped_; }
 
-  [[nodiscard]] HeldEntry& entry() const noexcept { return *held_entry_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_length_; }
   [[nodiscard]] bool is_reservation() const noexcept { return is_reservation_; }
 
