@@ -125,6 +125,8 @@ class KeyAcquire : public Operation {
   /// Resets the acquire and returns true if the process has forked since the last call, so that the
   /// child starts over.
   bool detect_fork() noexcept;
+  /// Returns whether the owner already has a lease on this key, which may have been lost.
+  [[nodiscard]] bool is_nested() const;
   enum class Reentry {
     none,     ///< The owner does not hold the key, or no longer holds it.
     busy,     ///< Another thread of the owner is turning a reservation into a held lease.
@@ -165,6 +167,8 @@ class KeyAcquire : public Operation {
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
   void set_blocked_until(Clock::time_point time) noexcept { blocked_until_ = time; }
 
+  const OwnerId& owner_;
+
  private:
   /// Completes a reentrant acquire by sharing `owner_lease`, the owner's existing lease. The caller
   /// must already have incremented the lease's hold count in the ReentryTable, and a failure
@@ -184,7 +188,6 @@ class KeyAcquire : public Operation {
   /// earlier so that the warning is issued on time.
   void warn_of_nested_wait(Clock::time_point& due);
 
-  const OwnerId& owner_;
   WaitContext& wait_;
   Clock::time_point started_at_ = Clock::now();
   unsigned process_generation_ = process_generation();

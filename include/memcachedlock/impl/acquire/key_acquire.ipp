@@ -103,6 +103,10 @@ void KeyAcquire::give_up(GiveUp reason) noexcept {
   if (is_contended_) notify_given_up(reason);
 }
 
+bool KeyAcquire::is_nested() const {
+  return spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
+}
+
 KeyAcquire::Reentry KeyAcquire::reenter() {
   if (!spec().is_reentrant()) return Reentry::none;
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
@@ -296,9 +300,7 @@ void KeyAcquire::notify_contended() {
   let_lease_of_exiting_thread_expire(spec(), started_at_);
   if (wait_.contention_report == ContentionReport::by_later_wait) return;
   if (std::exchange(is_contended_, true)) return;
-  Event event;
-  event.kind = EventKind::contended;
-  event.wait = wait_event_id(started_at_);
+  Event event{.kind = EventKind::contended, .wait = wait_event_id(started_at_)};
   if (StandbyScope::is_active()) event.detail = standby_text;
   routed_lock().notify(event);
 }
