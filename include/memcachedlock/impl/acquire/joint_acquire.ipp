@@ -34,9 +34,7 @@ HandedOffLock::~HandedOffLock() {
 
 Handoff HandedOffLock::take() noexcept {
   assert(handoff_);
-  Handoff handoff = *std::move(handoff_);
-  handoff_.reset();
-  return handoff;
+  return *std::exchange(handoff_, std::nullopt);
 }
 
 JointAcquire::JointAcquire(SharedSpec spec, OwnerId owner, const WaitContext& wait)

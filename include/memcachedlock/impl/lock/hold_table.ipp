@@ -219,11 +219,9 @@ HoldTable::NewHold::~NewHold() {
 bool HoldTable::NewHold::take_reentry_warning() {
   const ThreadToken thread = existing_thread_token();
   const auto state = table_.state_.lock();
-  LockHold* outermost_hold = nullptr;
-  for (LockHold& hold : state->active_holds) {
-    if (is_own_hold(hold, thread)) outermost_hold = &hold;
-  }
-  return outermost_hold != nullptr && !std::exchange(outermost_hold->has_warned_of_reentry, true);
+  const auto [outermost_hold, end] = std::ranges::find_last_if(
+      state->active_holds, [&](const LockHold& hold) { return is_own_hold(hold, thread); });
+  return outermost_hold != end && !std::exchange(outermost_hold->has_warned_of_reentry, true);
 }
 
 void HoldTable::NewHold::commit() noexcept { commit(*table_.state_.lock()); }
