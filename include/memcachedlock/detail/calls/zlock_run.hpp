@@ -16,7 +16,6 @@
 #include <chrono>
 #include <memory>
 #include <mutex>
-#include <stop_token>
 #include <thread>
 #include <type_traits>
 

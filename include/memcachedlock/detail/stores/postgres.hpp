@@ -64,10 +64,7 @@ void set_reconnect([[maybe_unused]] Connection& connection, Reconnect reconnect)
     connection.inhibit_reactivation(is_forbidden);
   }
 }
-#pragma GCC diagnostic pop
 
-#pragma GCC diagnostic push
-#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 /// Reconnects if the session has ended: libpqxx 6 does not do so for a statement with parameters.
 template <class Connection>
 void reconnect_if_closed([[maybe_unused]] Connection& connection) {
