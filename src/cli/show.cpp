@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <array>
 #include <nlohmann/json.hpp>
+#include <ranges>
 #include <utility>
 
 #include "memcachedlock/detail/visible.hpp"
@@ -74,6 +75,13 @@ std::string format_participant(const Participant& participant) {
                      participant.host, participant.thread, format_note(participant));
 }
 
+/// Returns "shared" or "N of M slots", or an empty string for an exclusive lock.
+std::string format_mode(const LockStatus& lock) {
+  if (lock.mode == Mode::shared) return "shared";
+  if (lock.slots > 1) return fmt::format("{} of {} slots", lock.holders.size(), lock.slots);
+  return "";
+}
+
 }  // namespace
 
 std::string colorize(std::string text, Color color, bool use_color) {
@@ -124,12 +132,6 @@ std::string error_message(std::string_view what) {
     }
   }
   return line;
-}
-
-std::string format_mode(const LockStatus& lock) {
-  if (lock.mode == Mode::shared) return "shared";
-  if (lock.slots > 1) return fmt::format("{} of {} slots", lock.holders.size(), lock.slots);
-  return "";
 }
 
 std::string format_holder(const LockStatus& lock) {
@@ -250,10 +252,8 @@ std::string format_lock_table(const std::vector<LockStatus>& locks, bool shows_s
 std::string format_waiters(const LockStatus& lock) {
   constexpr std::size_t max_waiters_shown = 3;
   std::string text;
-  for (std::size_t pos = 0; pos < std::min(max_waiters_shown, lock.waiters.size()); ++pos) {
-    text +=
-        fmt::format("{}{}:{}", pos == 0 ? "" : " ", lock.waiters[pos].host, lock.waiters[pos].pid);
-  }
+  for (const Participant& waiter : lock.waiters | std::views::take(max_waiters_shown))
+    text += fmt::format("{}{}:{}", text.empty() ? "" : " ", waiter.host, waiter.pid);
   if (lock.waiters.size() > max_waiters_shown)
     text += fmt::format(" +{}", lock.waiters.size() - max_waiters_shown);
   return text.empty() ? std::string(unknown_placeholder) : text;
@@ -320,8 +320,7 @@ nlohmann::json to_json(const LockStatus& lock) {
       {"held_for_ms", json_of(lock.held_for)},
       {"usual_hold_us", lock.usual_hold.count()},
       {"releases", lock.releases},
-      {"token", nullptr}};
-  if (lock.token) result["token"] = lock.token.to_string();
+      {"token", lock.token ? nlohmann::json(lock.token.to_string()) : nlohmann::json(nullptr)}};
   result["mode"] = lock.mode == Mode::shared ? "shared" : lock.slots > 1 ? "slots" : "exclusive";
   if (lock.slots > 1) result["slots"] = lock.slots;
   if (!lock.moves_to.empty()) result["moves_to"] = lock.moves_to;

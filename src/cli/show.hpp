@@ -39,8 +39,6 @@ std::string format_holder(const LockStatus& lock);
 /// Names one holder, followed by how many others it stands for.
 std::string format_holder(const LockStatus& lock, const Participant& holder,
                           std::size_t unnamed_count);
-/// Returns "shared" or "N of M slots", or an empty string for an exclusive lock.
-std::string format_mode(const LockStatus& lock);
 
 /// Formats a table. Columns are as wide as their widest cell, up to 40 bytes. The first row is the
 /// heading.
