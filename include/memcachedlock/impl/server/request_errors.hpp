@@ -23,8 +23,7 @@ class RequestErrors {
   [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure,
                                                        bool has_responded_before) const;
 
-  [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key,
-                                        bool was_refused = false) const;
+  [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
   /// Throws Unavailable or ServerError.
   [[noreturn]] void throw_error(const Failure& failure, const std::optional<ServiceProblem>& cause,
                                 std::string_view key) const;

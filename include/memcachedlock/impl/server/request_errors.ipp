@@ -3,7 +3,10 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <cerrno>
+
 #include "../base/text.hpp"
+#include "../net/descriptor.hpp"
 #include "../net/resolver.hpp"
 #include "../platform/scheduler.hpp"
 #include "request_scopes.hpp"
@@ -14,11 +17,11 @@ namespace {
 
 /// Debian maps a host's own name to 127.0.1.1, so a name that works on all other hosts can miss the
 /// server on its own host.
-std::string resolved_address_hint(const ServerAddress& server, bool was_refused = false) {
+std::string resolved_address_hint(const ServerAddress& server, std::string_view cause = {}) {
   const auto addresses = last_addresses(server);
   if (addresses.empty()) return {};
-  const bool is_surprising =
-      was_refused && server.host != "localhost" && resolves_to_loopback(server);
+  const bool is_surprising = cause == explain_errno(ECONNREFUSED) && server.host != "localhost" &&
+                             resolves_to_loopback(server);
   return fmt::format("; {} resolves to {}{}", server.host, fmt::join(addresses, " and "),
                      is_surprising ? ", which is a loopback address, so correct /etc/hosts if "
                                      "memcached listens on another address of this host"
@@ -66,11 +69,10 @@ void RequestErrors::throw_error(const Failure& failure, const std::optional<Serv
   }
   if (failure.kind == Failure::Kind::bad_response)
     throw server_error(fmt::format("does not respond like memcached: {}", failure.what()));
-  throw unavailable(failure.what(), key, failure.kind == Failure::Kind::not_listening);
+  throw unavailable(failure.what(), key);
 }
 
-Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key,
-                                       bool was_refused) const {
+Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
   // Point out likely typos in a Unix socket path here. The server list parser cannot reject them,
   // because a path may contain any character.
   const std::string hint = address_.is_unix_socket() && address_.host.ends_with(":0")
@@ -80,7 +82,7 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
   return Unavailable(
       fmt::format("{} is unavailable: {}{}{}{}", server_name_, cause, hint,
-                  resolved_address_hint(address_, was_refused), key_suffix_for_message(key)),
+                  resolved_address_hint(address_, cause), key_suffix_for_message(key)),
       std::string(key), server_name_);
 }
 
