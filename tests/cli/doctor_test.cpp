@@ -275,8 +275,10 @@ TEST(TwoNamesOfOneServer, AreRejectedWithoutRecordingTheList) {
   EXPECT_EQ(refused.status, 76);
   EXPECT_TRUE(contains(refused.errors, advice));
   std::deque<Program> crowd;
-  for (int count = 0; count < 12; ++count) crowd.emplace_back(command_line(list, {"run", "job", "--", "true"}));
-  for (Program& program : crowd) EXPECT_NE(program.wait().status, 0);
+  for (int count = 0; count < 12; ++count)
+    crowd.emplace_back(command_line(list, {"run", "job", "--", "true"}));
+  for (Program& program : crowd) EXPECT_TRUE(contains(program.wait().errors, advice));
+  for (const LocalServer* one : {&server, &other}) EXPECT_EQ(one->get("memcachedlock:^server"), "");
 
   EXPECT_FALSE(contains(run_at(corrected, {"doctor"}).output, advice));
   const Ended accepted = run_at(corrected, {"run", "job", "--", "true"});

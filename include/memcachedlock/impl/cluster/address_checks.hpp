@@ -2,6 +2,10 @@
 // was written under swapped host names.
 #pragma once
 
+#include <optional>
+#include <string>
+#include <vector>
+
 #include "../server/server.hpp"
 #include "membership_tracker.hpp"
 #include "memcachedlock/error.hpp"
@@ -24,6 +28,14 @@ void check_former_addresses(MembershipTracker& membership_tracker, Server& serve
 /// connections, so callers run it only when they initialize a server, before they allow it to grant
 /// locks.
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server, const Key& key);
+/// Two entries of a server list that lead to the same server.
+struct SecondName {
+  std::string first_name;
+  Server* server;
+};
+/// Looks for two names of one server. The client must have contacted all `servers`. Sends requests
+/// only to those that report the same start time and process id as another, as containers can.
+[[nodiscard]] std::optional<SecondName> find_second_name(const std::vector<Server*>& servers);
 /// Throws ServersDiffer to report that `metadata` has reappeared after newer metadata had replaced
 /// it, which means that two servers respond under one name.
 [[noreturn]] void throw_metadata_reappeared(MembershipTracker& membership_tracker, Server& server,
