@@ -135,11 +135,13 @@ TEST_F(CliList, AMoveThatWasKilledGoesOn) {
 
 TEST_F(CliList, DoctorWarnsOfWhatIsAnotherServerOnEachHost) {
   // The doctor takes this form of the loopback's address for a remote one.
-  const std::string remote = "[::ffff:127.0.0.1]:" + std::to_string(second.port());
-  const Ended doctor = run_at(server.address() + "," + remote, {"doctor"});
-  EXPECT_NE(doctor.output.find(server.address() + " refers to a different server on each host"),
-            std::string::npos)
-      << doctor.output;
+  // The second form stands for a name that resolves to loopback only on this host.
+  for (const std::string host : {"[::ffff:127.0.0.1]:", "2130706433:"}) {
+    const std::string remote = host + std::to_string(second.port());
+    const Ended doctor = run_at(server.address() + "," + remote, {"doctor"});
+    EXPECT_TRUE(doctor.output.contains(server.address() + " refers to a different server on each"))
+        << doctor.output;
+  }
 }
 
 TEST_F(Cli, AServerThatHasEvictedItemsCanBeLeftButIsNoTarget) {
