@@ -157,7 +157,8 @@ int break_locks_of(const CommonOptions& common, const Holder& holder, bool skips
       is_one_process(holder, locks) &&
       (skips_confirmation ||
        confirm_break_of(holder, locks,
-                        format_lock_table(locks, client.servers().size() > 1, common.color)));
+                        format_lock_table(with_holder_first(holder, locks),
+                                          client.servers().size() > 1, common.color)));
 
   std::vector outcomes(locks.size(), is_confirmed ? BreakOutcome::failed : BreakOutcome::canceled);
   for_each_lock(listing, [&](std::size_t index) {

@@ -91,11 +91,14 @@ Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const
     lock.reserved = std::ranges::all_of(lock.holders, [&](const Participant& one) {
       return !holder.is(one) || std::ranges::count(reserving, one) > 0;
     });
-    // A listing names only the first holder.
-    std::ranges::stable_partition(lock.holders,
-                                  [&](const Participant& one) { return holder.is(one); });
   });
   return listing;
+}
+
+std::vector<LockStatus> with_holder_first(const Holder& holder, std::vector<LockStatus> locks) {
+  const auto is_holder = [&](const Participant& one) { return holder.is(one); };
+  for (LockStatus& lock : locks) std::ranges::stable_partition(lock.holders, is_holder);
+  return locks;
 }
 
 LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStatus>& locks) {

@@ -29,6 +29,9 @@ struct Holder {
 Listing list_locks_of(const Holder& holder, const MemcachedClient& client, const std::string& scope,
                       milliseconds time_limit);
 
+/// Reorders the holders of each lock for a table, which names only the first one.
+std::vector<LockStatus> with_holder_first(const Holder& holder, std::vector<LockStatus> locks);
+
 using LocksByProcess = std::map<std::string, std::vector<LockStatus>>;
 
 /// Groups the holder's locks by the random ID of their process. A restarted container has the host

@@ -72,7 +72,8 @@ int list(const CommonOptions& common, const ListOptions& options) {
   } else if (options.prints_only_keys) {
     print(key_lines);
   } else if (!locks.empty() || (exit_status == status::success && !options.holder)) {
-    print(format_lock_table(locks, client.servers().size() > 1, common.color));
+    print(format_lock_table(options.holder ? with_holder_first(*options.holder, locks) : locks,
+                            client.servers().size() > 1, common.color));
   }
   return exit_status;
 }

@@ -149,6 +149,7 @@ TEST_F(HolderOption, RecognizesReservationsInEverySlotOfASemaphore) {
   ASSERT_EQ(listed.size(), 2U);
   EXPECT_EQ(listed[0]["state"], "held") << listed;
   EXPECT_EQ(listed[1]["state"], "reserved") << listed;
+  EXPECT_NE(listed[0]["holders"][0]["pid"], getpid()) << "the lock's fields describe another holder";
   const Ended ended = run({"break", "--holder", this_process(), "--yes", "--json"});
   EXPECT_EQ(outcomes_in(ended), (Outcomes{{"held", "freed"}, {"reserved", "reserved"}}));
   EXPECT_EQ(inspect("reserved")["holders"].size(), 2U);
