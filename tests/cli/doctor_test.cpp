@@ -273,7 +273,7 @@ TEST(TwoNamesOfOneServer, AreRejectedWithoutRecordingTheList) {
   EXPECT_TRUE(contains(diagnosis.output, advice));
   const Ended refused = run_at(list, {"run", "job", "--", "true"});
   EXPECT_EQ(refused.status, 76);
-  EXPECT_TRUE(contains(refused.errors, advice));
+  EXPECT_TRUE(contains(refused.errors, server.address() + " and localhost:"));
   std::deque<Program> crowd;
   for (int count = 0; count < 12; ++count)
     crowd.emplace_back(command_line(list, {"run", "job", "--", "true"}));
@@ -283,6 +283,17 @@ TEST(TwoNamesOfOneServer, AreRejectedWithoutRecordingTheList) {
   EXPECT_FALSE(contains(run_at(corrected, {"doctor"}).output, advice));
   const Ended accepted = run_at(corrected, {"run", "job", "--", "true"});
   EXPECT_EQ(accepted.status, 0) << accepted.errors;
+}
+
+TEST(TwoServersWithTheSameStartAndProcessId, AreNotTakenForOne) {
+  const LocalServer server({"-M", "-F"});
+  const LocalServer other({"-M", "-F"});
+  FaultProxy twin(other.port());
+  report_through(twin, server, "1.6.38", "slab_automove 0");
+  const std::string list = server.address() + ',' + twin.address();
+  EXPECT_FALSE(contains(run_at(list, {"doctor"}).output, "are the same server"));
+  const Ended ended = run_at(list, {"run", "job", "--", "true"});
+  EXPECT_EQ(ended.status, 0) << ended.errors;
 }
 
 TEST(DoctorWarnings, NameExtstore) {

@@ -18,7 +18,8 @@ inline Key temporary_key(const std::string& prefix) {
   return *key_from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
 }
 
-/// Adds a short-lived item, and returns what the server then stores under that key.
+/// Adds a short-lived item, and returns what the server then stores under that key. The value
+/// of the result is empty if it equals `value`.
 inline std::optional<Item> add_temporary_item(Server& server, const Key& key, std::string value) {
   constexpr std::time_t ttl_seconds = 10;
   const Connection::Write write{
