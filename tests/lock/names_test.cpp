@@ -299,7 +299,7 @@ TEST(Names, AnErrorSaysWhatTheNameResolvesTo) {
       return message_of<mcl::Unavailable>([&] { (void)mcl::inspect(client, "key"); });
     };
     if (error_at("127.0.0.1").contains("resolves")) return "an address is explained";
-    const std::string error = error_at(name);
+    std::string error = error_at(name);
     if (!error.contains(name + " resolves to 127.0.1.1, which is a loopback address")) return error;
     return mcl::detail::resolves_to_loopback({name, 1}) ? "" : "the name is not local";
   });
