@@ -19,7 +19,7 @@ class LocalServer {
   enum class Listen { tcp, unix_socket };
 
   explicit LocalServer(std::vector<std::string> arguments = {}, Listen listen = Listen::tcp);
-  /// Runs with -M, and listens at `host`: an address of this machine, or several separated by
+  /// Runs with -M -F, and listens at `host`: an address of this machine, or several separated by
   /// commas.
   LocalServer(std::string host, int port);
   ~LocalServer();
