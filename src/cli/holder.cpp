@@ -108,7 +108,12 @@ LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStat
     for (const Participant& one : lock.holders) {
       if (holder.is(one)) process_ids.emplace(detail::process_id_of(one.acquisition_id()));
     }
-    for (const std::string& process_id : process_ids) groups[process_id].push_back(lock);
+    for (const std::string& process_id : process_ids) {
+      LockStatus& copy = groups[process_id].emplace_back(lock);
+      std::ranges::stable_partition(copy.holders, [&](const Participant& one) {
+        return detail::process_id_of(one.acquisition_id()) == process_id;
+      });
+    }
   }
   return groups;
 }

@@ -35,7 +35,8 @@ std::vector<LockStatus> with_holder_first(const Holder& holder, std::vector<Lock
 using LocksByProcess = std::map<std::string, std::vector<LockStatus>>;
 
 /// Groups the holder's locks by the random ID of their process. A restarted container has the host
-/// name and process ID of its predecessor, so there can be several groups.
+/// name and process ID of its predecessor, so there can be several groups. In each lock, the
+/// group's process is the first holder.
 LocksByProcess group_by_process(const Holder& holder, const std::vector<LockStatus>& locks);
 
 /// Says that the holder has no locks, or none on the servers that were listed.

@@ -467,6 +467,18 @@ TEST_F(HolderOption, ChangesNothingIfTwoProcessesHaveTheName) {
   EXPECT_FALSE(inspect("of-successor").is_null());
 }
 
+TEST_F(HolderOption, ShowsEachNamesakeInItsOwnTable) {
+  const long end = server.counted({"time"}) + 3600;
+  std::string record = fmt::format("mcl2 {0} +other.1:s:3600000:{0}:0:1:-:-@bystander:1:1", end);
+  for (const char* const name : {"crashed", "successor"})
+    record += fmt::format(" +{1}.1:s:3600000:{0}:0:1:-:-@box:1:1", end, name);
+  (void)server.ask(fmt::format("set memcachedlock:shared 0 0 {}\r\n{}", record.size(), record));
+
+  const Ended ended = run({"break", "--holder", "box:1", "--yes"});
+  EXPECT_TRUE(contains(ended.errors, "box:1 and 2 more")) << ended.errors;
+  EXPECT_FALSE(contains(ended.errors, "bystander")) << ended.errors;
+}
+
 TEST_F(MajorityHolder, LeavesTheReplicasOfASuccessorWithTheSameName) {
   store_replica(0, entry("crashed.1", "x"));
   store_replica(1, entry("successor.1", "x"));
