@@ -59,8 +59,6 @@ if "$loader" --version &>/dev/null; then
 else
   # qemu truncates TCP_INFO to four bytes, which hides unacknowledged data.
   excluded+=:KeptSession.RequiresThatTheHostAcknowledgesItsBytes
-  # On a loaded machine, an emulated TLS handshake outlasts this test's timeout of 200 ms.
-  excluded+=:KeptSession.ThatIsSilentDoesNotDelayAnExtension
   # These tests start a relay thread for every byte, which takes too long under emulation.
   excluded+=':*LateResponse*'
 fi
