@@ -1,4 +1,4 @@
-// One client of rolling_upgrade_test.sh. It is compiled against releases from 1.13.0 on,
+// One client of rolling_upgrade_test.sh. It is compiled against the last release and this one,
 // so it may use only their common API. MEMCACHEDLOCK_SERVERS names the servers.
 #include <atomic>
 #include <chrono>
