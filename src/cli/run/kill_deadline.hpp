@@ -12,6 +12,7 @@
 #include <functional>
 #include <new>
 #include <system_error>
+#include <utility>
 
 #include "cli/run/run_options.hpp"
 
@@ -49,6 +50,10 @@ class KillDeadline {
         options_.on_lost == OnLost::kill ? zero : options_.grace.value_or(zero);
     milliseconds spared_until{0};
     const auto kill_time = [&] { return std::max(shared_->deadline.load(), spared_until) + grace; };
+    // On a busy host, this process can be suspended before it first runs.
+    const bool is_first_wait = !std::exchange(has_waited_, true);
+    if (is_first_wait && boot_time() > shared_->deadline.load() + poll_interval)
+      spared_until = boot_time() + time_after_suspension;
 
     for (pollfd input{descriptor, POLLIN, 0};;) {
       const milliseconds slept_at = boot_time();
@@ -84,6 +89,7 @@ class KillDeadline {
 
   const RunOptions& options_;
   Shared* shared_ = nullptr;
+  mutable bool has_waited_ = false;
 };
 
 }  // namespace memcachedlock::cli
