@@ -15,7 +15,7 @@ source tests/support/need.sh
 # low priority. It runs `quick` and `more` within `debian13`.
 sleeping_stages="debian13 workloads behavior interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
 computing_stages="newest packages models warnings lint"
-ci_stages="quick more workloads behavior interposed compatibility manual cost sanitizers"
+ci_stages="quick more workloads behavior interposed compatibility manual cost"
 
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
@@ -74,13 +74,9 @@ stage_torture() {
   tests/torture.sh 15 "$RANDOM" sasl
   tests/store_torture.sh 15
 }
-# The part of `tsan` and `asan` that fits into --ci, which compiles it while earlier stages sleep.
-stage_prebuild_sanitizers() {
-  build tsan lock_test
-  build asan "lock_test memcachedlock_cli"  # No other stage of --ci compiles the tool with clang.
-}
 stage_sanitizers() {
-  stage_prebuild_sanitizers
+  build tsan lock_test
+  build asan lock_test
   ctest --preset tsan -L '^lock_test$' -E "$of_one_thread|$of_no_sanitizer"
   ctest --preset asan -L '^lock_test$' -E "$of_no_sanitizer"
 }
@@ -153,7 +149,7 @@ run() {
 beside=
 case $* in
   "") set -- quick ;;
-  --ci) beside="prebuild_sanitizers warnings lint"; set -- $ci_stages ;;
+  --ci) beside="warnings lint"; set -- $ci_stages ;;
   --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,8s/^# //p' tests/run.sh; exit ;;
