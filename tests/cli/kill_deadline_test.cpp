@@ -37,7 +37,9 @@ bool passes_one_of_five_tries(const std::function<bool()>& check) {
 // On a busy host, the guard process may not have run yet when its container is paused.
 TEST(KillDeadline, IsPostponedByASuspensionBeforeTheWait) {
   const RunOptions options;
-  const KillDeadline deadline(options, 0ms);
+  KillDeadline deadline(options, 1h);
+  deadline.note_start();
+  deadline.set_lease_left(0ms);
   std::this_thread::sleep_for(1s);
 
   const auto resumed_at = Clock::now();
@@ -49,7 +51,18 @@ TEST(KillDeadline, IsNotPostponedByASlowStartThatEndsInTime) {
   const RunOptions options;
   EXPECT_TRUE(passes_one_of_five_tries([&] {
     const KillDeadline deadline(options, 1s);
+    deadline.note_start();
     std::this_thread::sleep_for(600ms);
+    return expires_at_first_search(deadline);
+  }));
+}
+
+TEST(KillDeadline, IsNotPostponedForACommandThatStartsTooLate) {
+  const RunOptions options;
+  EXPECT_TRUE(passes_one_of_five_tries([&] {
+    const KillDeadline deadline(options, 0ms);
+    std::this_thread::sleep_for(600ms);
+    deadline.note_start();
     return expires_at_first_search(deadline);
   }));
 }
@@ -57,7 +70,9 @@ TEST(KillDeadline, IsNotPostponedByASlowStartThatEndsInTime) {
 TEST(KillDeadline, IsNotPostponedByALaterWait) {
   const RunOptions options;
   EXPECT_TRUE(passes_one_of_five_tries([&] {
-    const KillDeadline deadline(options, 0ms);
+    KillDeadline deadline(options, 1h);
+    deadline.note_start();
+    deadline.set_lease_left(0ms);
     EXPECT_TRUE(deadline.expires_before_input(no_input, [] { return false; }));
     std::this_thread::sleep_for(600ms);
     return expires_at_first_search(deadline);

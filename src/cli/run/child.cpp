@@ -168,6 +168,7 @@ Child::Child(std::vector<std::string> command, int signal_fd, const KillDeadline
        pending_signal = read_signal(signal_fd).number) {
     if (pending_signal != SIGCHLD) kill(pid_, pending_signal);
   }
+  deadline.note_start();
   (void)!write(may_start_pipe.write, "x", 1);
   close(may_start_pipe.write);
 }

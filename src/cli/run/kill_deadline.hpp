@@ -39,6 +39,9 @@ class KillDeadline {
     shared_->deadline = boot_time() + lease_left - (options_.default_grace() / 2);
   }
 
+  /// Must be called just before the command starts, so that a late command gets no extra time.
+  void note_start() const { shared_->has_started_in_time = boot_time() < shared_->deadline.load(); }
+
   /// Blocks until the command must be killed and returns true, or until `descriptor` is readable.
   bool expires_before_input(int descriptor, const std::function<bool()>& is_suspended) const {
     if (options_.on_lost == OnLost::ignore) return false;
@@ -52,7 +55,8 @@ class KillDeadline {
     const auto kill_time = [&] { return std::max(shared_->deadline.load(), spared_until) + grace; };
     // On a busy host, this process can be suspended before it first runs.
     const bool is_first_wait = !std::exchange(has_waited_, true);
-    if (is_first_wait && boot_time() > shared_->deadline.load() + poll_interval)
+    if (is_first_wait && shared_->has_started_in_time &&
+        boot_time() > shared_->deadline.load() + poll_interval)
       spared_until = boot_time() + time_after_suspension;
 
     for (pollfd input{descriptor, POLLIN, 0};;) {
@@ -76,6 +80,7 @@ class KillDeadline {
  private:
   struct Shared {
     std::atomic<milliseconds> deadline;
+    std::atomic<bool> has_started_in_time;
     std::atomic<bool> has_expired;
   };
 
