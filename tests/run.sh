@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # run.sh           the stage `quick`: tests each public header, in about five minutes on two cores
-# run.sh --ci      the stages that every change must pass, in about half an hour
+# run.sh --ci      the stages that every change must pass, in about 35 minutes
 # run.sh --all     all stages, which must pass before a release
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
 # run.sh --list    the names of the stages
