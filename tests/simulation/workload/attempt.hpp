@@ -19,6 +19,7 @@ struct Attempt {
   bool calls_lock_shared = false;  ///< The mode is not in the options of the lock object.
   bool is_best_effort = false;
   bool is_soft = false;
+  bool is_zlock = false;
   bool has_outlasted_outer_lease = false;
   bool may_accept_outer_lease = false;  ///< It reenters without a request if at most 1% is missing.
   bool may_be_refused = false;          ///< Its process had `max_pending` other calls for a key.

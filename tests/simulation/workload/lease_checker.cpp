@@ -222,9 +222,11 @@ bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
          fleet_.next_memory_loss(earlier.acquired, key) < hold.entered && plan_.move == Move::none;
 }
 
-/// Returns whether the hold may have got its token less than 2 s after a loss of memory.
+/// Returns whether the hold may have got its token less than 2 s after a loss of memory. A ZLock
+/// whose token is visible waits for the restart pause even without a restart guard.
 static bool may_skip_pause(const Plan& plan, const Attempt& hold) {
-  return plan.restart_window < restart_pause || hold.options.restart_guard == RestartGuard::off;
+  return plan.restart_window < restart_pause ||
+         (hold.options.restart_guard == RestartGuard::off && !hold.is_zlock);
 }
 
 void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
