@@ -10,12 +10,18 @@
 
 namespace behavior::load {
 
+/// The calls that are working under one key.
+struct Holders {
+  int all = 0;
+  int writers = 0;  ///< Those that do not lock in shared mode.
+};
+
 /// What the callers of one group share across their processes.
 struct GroupState {
   const Group& group;
   sim::Time measured_from;
+  std::map<std::string, Holders>& holders;  ///< Of all groups, by key.
   GroupTally tally = {.only_holds = group.work == sim::never};
-  std::map<std::string, int> holders = {};  ///< The number of calls that work under each key.
 };
 
 class Caller {
@@ -30,8 +36,10 @@ class Caller {
 
  private:
   void call(const mcl::MemcachedClient& client);
+  void hold(auto&& lock);
+  void call_wrapper(const auto& wrapper) const;
   void work(const std::optional<mcl::Lease>& lease);
-  void watch(const mcl::Lease& lease);
+  void watch(const mcl::Lease& lease, sim::Time length);
   void count_error(std::string name);
   [[nodiscard]] bool is_measured() const { return sim::now() >= state_.measured_from; }
 

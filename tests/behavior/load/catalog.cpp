@@ -8,7 +8,6 @@ namespace behavior::load {
 
 namespace {
 
-using enum Situation::Distance;
 using enum Situation::Flags;
 using enum Fault;
 
@@ -98,6 +97,18 @@ std::vector<Workload> many_clients() {
             {.name = "held_3s", .threads = 100, .work = sim::never, .options = {.timeout = 3s}}},
        .situations = {{near}, {far}, {near, recommended, restart}},
        .clients = 100},
+      // The renewals of the first leases alone exceed what one thread can send.
+      {.name = "40_zlock_clients",
+       .groups = {{.name = "with_zlock",
+                   .api = Api::with_zlock,
+                   .threads = 40,
+                   .work = 1'500ms,
+                   .extra_work = 3s,
+                   .ramp_up = 3s},
+                  {.name = "held_3s", .work = sim::never, .options = {.timeout = 3s}}},
+       .situations = {{60ms}},
+       .clients = 40,
+       .duration = 24s},
   };
 }
 
@@ -204,6 +215,29 @@ std::vector<Workload> nested_locks() {
   };
 }
 
+std::vector<Workload> several_holders() {
+  return {
+      {.name = "24_readers",
+       .groups = {{.name = "readers",
+                   .threads = 24,
+                   .shared_keys = 1,
+                   .work = 0s,
+                   .extra_work = 80ms,
+                   .options = {.mode = mcl::Mode::shared}},
+                  {.name = "writer", .key_prefix = "readers", .shared_keys = 1, .pause = 800ms}},
+       .situations = {{5ms}}},
+      {.name = "24_on_8_slots",
+       .groups = {{.name = "async",
+                   .api = Api::async_lock,
+                   .processes = 4,
+                   .threads = 6,
+                   .shared_keys = 1,
+                   .work = 40ms,
+                   .options = {.slots = 8}}},
+       .situations = {{near}, {far, recommended, loss}}},
+  };
+}
+
 std::vector<Workload> side_by_side() {
   return {
       {.name = "mixed",
@@ -242,14 +276,18 @@ std::vector<Workload> side_by_side() {
 }  // namespace
 
 std::string Situation::name() const {
-  constexpr std::array<std::string_view, 4> fault_names{"", "+late", "+stall", "+restart"};
-  return fmt::format("{}{}{}", distance == near ? "near" : "far", flags == stock ? "+stock" : "",
+  constexpr std::array<std::string_view, 5> fault_names{"", "+late", "+loss", "+stall", "+restart"};
+  const std::string distance = round_trip == near  ? "near"
+                               : round_trip == far ? "far"
+                                                   : fmt::format("{}ms", round_trip / 1ms);
+  return fmt::format("{}{}{}", distance, flags == stock ? "+stock" : "",
                      fault_names.at(static_cast<std::size_t>(std::to_underlying(fault))));
 }
 
 std::vector<Row> list_rows() {
-  static const std::array families{many_threads(), many_processes(), many_clients(), held_keys(),
-                                   large_sets(),   nested_locks(),   side_by_side()};
+  static const std::array families{many_threads(),    many_processes(), many_clients(),
+                                   held_keys(),       large_sets(),     nested_locks(),
+                                   several_holders(), side_by_side()};
   std::vector<Row> rows;
   for (const std::vector<Workload>& family : families) {
     for (const Workload& workload : family) {

@@ -47,17 +47,32 @@ std::optional<Figure> tail_latency(std::vector<sim::Time> latencies) {
   return Figure{at(990).value, at(975).lowest, at(997).highest};
 }
 
+/// The margin covers one late response.
+std::optional<Figure> longest_latency(std::span<const sim::Time> latencies) {
+  if (latencies.empty()) return std::nullopt;
+  return within(in_milliseconds(std::ranges::max(latencies)), 1.5, 200);
+}
+
 std::optional<Figure> lease_left(const GroupTally& group) {
   return group.least_lease_left.transform(
       [](sim::Time left) { return within(sim::in_seconds(left), 1.1, 0.3); });
 }
 
-std::optional<Figure> requests_per_call(const Tally& tally) {
+std::optional<double> per_call(const Tally& tally, std::int64_t total) {
   std::size_t calls = 0;
   for (const GroupTally& group : tally.groups) calls += group.latencies.size();
   if (calls == 0) return std::nullopt;
-  return within(static_cast<double>(tally.clients.round_trips) / static_cast<double>(calls), 1.15,
-                0.05);
+  return static_cast<double>(total) / static_cast<double>(calls);
+}
+
+std::optional<Figure> requests_per_call(const Tally& tally) {
+  return per_call(tally, tally.clients.round_trips).transform([](double requests) {
+    return within(requests, 1.15, 0.05);
+  });
+}
+
+std::optional<Figure> bytes_per_call(const Tally& tally) {
+  return per_call(tally, tally.bytes).transform([](double bytes) { return within(bytes, 1.3, 0); });
 }
 
 /// The share among a few grants would be arbitrary, so the divisor has a minimum.
@@ -86,11 +101,13 @@ std::vector<Line> lines_of(const Tally& tally) {
         group.only_holds ? std::nullopt : std::optional(throughput(group, tally.duration)),
         mean_latency(group.latencies),
         tail_latency(group.latencies),
+        longest_latency(group.latencies),
         lease_left(group),
         incident_count(group.errors),
         incident_count(group.overlaps),
         of_row(incident_count(tally.clients.unlocked_calls)),
         of_row(requests_per_call(tally)),
+        of_row(bytes_per_call(tally)),
         of_row(polled_share(tally.clients))};
     std::set<std::string> names = group.error_names;
     if (is_first) names.merge(warning_names(tally.clients));

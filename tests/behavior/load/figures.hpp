@@ -17,13 +17,26 @@ struct Figure {
   double highest;
 };
 
-constexpr auto column_names =
-    std::to_array<std::string_view>({"calls/s", "mean ms", "p99 ms", "left s", "errors", "overlap",
-                                     "unlocked", "req/call", "polled%"});
+struct Column {
+  std::string_view name;
+  bool is_higher_better = false;
+};
+
+constexpr auto columns = std::to_array<Column>({{"calls/s", true},
+                                                {"mean ms"},
+                                                {"p99 ms"},
+                                                {"max ms"},
+                                                {"left s", true},
+                                                {"errors"},
+                                                {"overlap"},
+                                                {"unlocked"},
+                                                {"req/call"},
+                                                {"B/call"},
+                                                {"polled%"}});
 
 /// The line of one group. It holds no pointers, so that a child process can return it.
 struct Line {
-  std::array<std::optional<Figure>, column_names.size()> figures;
+  std::array<std::optional<Figure>, columns.size()> figures;
   std::array<char, 200> remarks;  ///< The names of the errors and warnings, null-terminated.
 };
 

@@ -1,5 +1,7 @@
 #include "measure.hpp"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <atomic>
 #include <stdexcept>
@@ -11,6 +13,8 @@
 namespace behavior::load {
 
 namespace {
+
+constexpr unsigned max_real_seconds = 600;
 
 struct Outcome {
   std::atomic<bool> is_taken;
@@ -29,6 +33,8 @@ struct Run {
     if (outcome.is_taken.exchange(true)) return;
     sim::report().failure = {};
     run_in_child([this] {
+      // Another release may block in a function that the simulator does not replace.
+      alarm(max_real_seconds);
       std::ranges::copy(lines_of(simulate(row, seed)), lines.begin());
       outcome.is_complete = true;
     });
@@ -39,7 +45,7 @@ struct Run {
     if (outcome.is_complete) return lines;
     const std::string_view failure = outcome.failure.data();
     throw std::runtime_error(fmt::format("\"{}\" did not finish with seed {}: {}", row.name(), seed,
-                                         failure.empty() ? "a crash" : failure));
+                                         failure.empty() ? "a crash or a real wait" : failure));
   }
 };
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <map>
 #include <memory>
 #include <thread>
 
@@ -15,9 +16,9 @@ namespace behavior::load {
 
 namespace {
 
-constexpr sim::Time far_round_trip = 20ms;
 constexpr std::int64_t responses_per_late_one = 100;
 constexpr sim::Time lateness = 200ms;
+constexpr double loss_rate = 0.02;
 constexpr sim::Time stall_length = 5s;
 constexpr sim::Time recovery_time = 4s;
 
@@ -28,8 +29,10 @@ class Simulation {
         workload_.groups, [](const Group& group) { return group.options.majority; });
     for (int index = 0; index < (needs_quorum ? 3 : 1); ++index) start_server();
     if (needs_quorum) await_first_quorum();
+    if (situation_.fault == Fault::loss) lose_some_packets();
     measured_from_ = sim::now() + workload_.warm_up;
-    for (const Group& group : workload_.groups) groups_.push_back({group, measured_from_});
+    for (const Group& group : workload_.groups)
+      groups_.push_back({group, measured_from_, holders_});
     const int processes = std::ranges::max(workload_.groups, {}, &Group::processes).processes;
     for (int index = 0; index < processes; ++index)
       processes_.emplace_back([this, index] { run_process(index); });
@@ -39,12 +42,13 @@ class Simulation {
     sim::sleep(workload_.warm_up);
     sim::note("the measurement begins");
     observer_->round_trips = 0;
+    const std::int64_t warm_up_bytes = transferred_bytes();
     sim::sleep(workload_.duration);
     suffer_fault(servers_.front());
 
     // Calls that are still waiting count with their time so far, so that starvation shows.
     for (Caller& caller : callers_) caller.end_wait();
-    Tally tally{sim::now() - measured_from_, {}, *observer_};
+    Tally tally{sim::now() - measured_from_, {}, *observer_, transferred_bytes() - warm_up_bytes};
     for (const GroupState& group : groups_) tally.groups.push_back(group.tally);
     for (const sim::Process& process : processes_) process.kill();
     return tally;
@@ -53,9 +57,8 @@ class Simulation {
  private:
   void start_server() {
     const bool is_stock = situation_.flags == Situation::Flags::stock;
-    sim::Server& server = servers_.emplace_back(
-        sim::ServerOptions{.allows_evictions = is_stock});
-    if (situation_.distance == Situation::Distance::far) server.host().lag = far_round_trip;
+    sim::Server& server = servers_.emplace_back(sim::ServerOptions{.allows_evictions = is_stock});
+    server.host().lag = situation_.round_trip;
     if (situation_.fault == Fault::late)
       server.before_response = [this] { delay_some_responses(); };
     server_list_ += (server_list_.empty() ? "" : ",") + server.address();
@@ -76,6 +79,20 @@ class Simulation {
     if (position == 0)
       late_position_ = static_cast<std::int64_t>(sim::below(responses_per_late_one));
     if (position == late_position_) sim::sleep(lateness);
+  }
+
+  /// TCP retransmits a lost segment, which therefore arrives late.
+  static void lose_some_packets() {
+    sim::faults.delay = loss_rate;
+    sim::faults.udp_loss = loss_rate;
+    sim::faults.shortest = lateness;
+    sim::faults.longest = 2 * lateness;
+  }
+
+  [[nodiscard]] std::int64_t transferred_bytes() const {
+    std::int64_t bytes = 0;
+    for (const sim::Server& server : servers_) bytes += server.transferred_bytes();
+    return bytes;
   }
 
   void suffer_fault(sim::Server& server) const {
@@ -113,6 +130,7 @@ class Simulation {
   std::int64_t late_position_ = 0;
   std::deque<sim::Server> servers_;
   std::string server_list_;
+  std::map<std::string, Holders> holders_;
   std::deque<GroupState> groups_;
   std::deque<Caller> callers_;
   std::deque<sim::Process> processes_;

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <charconv>
 #include <cmath>
+#include <optional>
 #include <ranges>
 #include <set>
 #include <utility>
@@ -25,22 +26,45 @@ std::string rounded(double value) {
   return fmt::format("{:g}", std::round(value / unit) * unit);
 }
 
-/// The tolerances of all runs count, so a figure that varies more is also allowed to vary more.
-std::string figure_text(std::span<const Line> runs, std::size_t column, const std::string& stored) {
-  std::vector<Figure> figures;
-  for (const Line& run : runs) {
-    if (const auto& figure = run.figures.at(column)) figures.push_back(*figure);
+/// One cell's figures from all runs, in ascending order. The tolerances of all runs count, so a
+/// figure that varies more is also allowed to vary more.
+class Samples {
+ public:
+  Samples(std::span<const Line> runs, std::size_t column) {
+    for (const Line& run : runs) {
+      if (const auto& figure = run.figures.at(column)) figures_.push_back(*figure);
+    }
+    std::ranges::sort(figures_, {}, &Figure::value);
   }
-  if (figures.empty() || (stored.empty() && figures.size() < runs.size())) return "";
 
+  [[nodiscard]] std::size_t size() const { return figures_.size(); }
+  [[nodiscard]] std::string median() const { return rounded(figures_[figures_.size() / 2].value); }
+  [[nodiscard]] bool are_all_above(double stored) const {
+    return std::ranges::all_of(figures_, [&](const Figure& run) { return run.lowest > stored; });
+  }
+  [[nodiscard]] bool are_all_below(double stored) const {
+    return std::ranges::all_of(figures_, [&](const Figure& run) { return run.highest < stored; });
+  }
+
+ private:
+  std::vector<Figure> figures_;
+};
+
+std::optional<double> number_in(std::string_view cell) {
   double number = 0;
+  if (std::from_chars(cell.data(), cell.data() + cell.size(), number).ec != std::errc())
+    return std::nullopt;
+  return number;
+}
+
+std::string figure_text(std::span<const Line> runs, std::size_t column, const std::string& stored) {
+  const Samples samples(runs, column);
+  if (samples.size() == 0 || (stored.empty() && samples.size() < runs.size())) return "";
+
+  const std::optional<double> number = number_in(stored);
   const bool is_confirmed =
-      std::from_chars(stored.data(), stored.data() + stored.size(), number).ec == std::errc() &&
-      number >= std::ranges::min(figures, {}, &Figure::lowest).lowest &&
-      number <= std::ranges::max(figures, {}, &Figure::highest).highest;
-  if (is_confirmed) return stored;
-  std::ranges::sort(figures, {}, &Figure::value);
-  return rounded(figures[figures.size() / 2].value);
+      number && !samples.are_all_above(*number) && !samples.are_all_below(*number);
+  return is_confirmed ? stored : samples.median();
 }
 
 std::set<std::string> words_of(std::string_view text) {
@@ -72,21 +96,38 @@ std::string line_text(std::string text, const auto& cells, std::string_view rema
   return trimmed(fmt::format("{} | {}", text, remarks)) + "\n";
 }
 
-std::string group_text(const MeasuredRow& measured, std::size_t group, const StoredTable& stored) {
-  const auto& [workload, situation] = measured.row;
-  const std::string label =
-      label_of(workload->name, situation.name(), workload->groups[group].name);
-  std::vector<Line> runs;
-  for (const std::span<const Line> lines : measured.runs) runs.push_back(lines[group]);
+/// The measurements of one line of the table, and the cells that were stored for that line.
+struct GroupRuns {
+  GroupRuns(const MeasuredRow& measured, std::size_t group, const StoredTable& stored)
+      : label(label_of(measured.row.workload->name, measured.row.situation.name(),
+                       measured.row.workload->groups[group].name)) {
+    for (const std::span<const Line> lines : measured.runs) runs.push_back(lines[group]);
+    if (const auto found = stored.find(trimmed(label)); found != stored.end())
+      stored_cells = found->second;
+    stored_cells.resize(columns.size() + 1);
+  }
 
+  std::string label;
+  std::vector<Line> runs;
   std::vector<std::string> stored_cells;
-  if (const auto found = stored.find(trimmed(label)); found != stored.end())
-    stored_cells = found->second;
-  stored_cells.resize(column_names.size() + 1);
+};
+
+std::string group_text(const GroupRuns& group) {
   std::vector<std::string> cells;
-  for (std::size_t column = 0; column < column_names.size(); ++column)
-    cells.push_back(figure_text(runs, column, stored_cells[column]));
-  return line_text(label, cells, remarks_text(runs, stored_cells.back()));
+  for (std::size_t column = 0; column < columns.size(); ++column)
+    cells.push_back(figure_text(group.runs, column, group.stored_cells[column]));
+  return line_text(group.label, cells, remarks_text(group.runs, group.stored_cells.back()));
+}
+
+/// Returns "OLD -> NEW" if every run is worse than the stored figure by more than its tolerance.
+std::optional<std::string> deterioration(const GroupRuns& group, std::size_t column) {
+  const Samples samples(group.runs, column);
+  const std::optional<double> stored = number_in(group.stored_cells[column]);
+  if (!stored || samples.size() == 0) return std::nullopt;
+  const bool is_worse = columns.at(column).is_higher_better ? samples.are_all_below(*stored)
+                                                            : samples.are_all_above(*stored);
+  if (!is_worse) return std::nullopt;
+  return fmt::format("{} -> {}", group.stored_cells[column], samples.median());
 }
 
 }  // namespace
@@ -109,10 +150,27 @@ std::string to_text(std::span<const MeasuredRow> rows, const StoredTable& stored
     const Row& row = measured.row;
     if (std::exchange(previous, row.workload) != row.workload) {
       if (!text.empty()) text += "\n";
-      text += line_text(label_of("workload", "situation", "group"), column_names, "remarks");
+      text += line_text(label_of("workload", "situation", "group"),
+                        std::views::transform(columns, &Column::name), "remarks");
     }
     for (std::size_t group = 0; group < row.workload->groups.size(); ++group)
-      text += group_text(measured, group, stored);
+      text += group_text(GroupRuns(measured, group, stored));
+  }
+  return text;
+}
+
+std::string list_worse_figures(std::span<const MeasuredRow> rows, const StoredTable& stored) {
+  std::string text;
+  for (const MeasuredRow& measured : rows) {
+    const std::vector<Group>& groups = measured.row.workload->groups;
+    for (std::size_t group = 0; group < groups.size(); ++group) {
+      const GroupRuns runs(measured, group, stored);
+      for (std::size_t column = 0; column < columns.size(); ++column) {
+        if (const auto change = deterioration(runs, column))
+          text += fmt::format("{} {} {}: {}\n", measured.row.name(), groups[group].name,
+                              columns.at(column).name, *change);
+      }
+    }
   }
   return text;
 }

@@ -19,4 +19,9 @@ using StoredTable = std::map<std::string, std::vector<std::string>>;
 /// Repeats each stored cell that the runs confirm, so that a diff shows only significant changes.
 [[nodiscard]] std::string to_text(std::span<const MeasuredRow> rows, const StoredTable& stored);
 
+/// Returns a line "WORKLOAD SITUATION GROUP COLUMN: OLD -> NEW" for each stored figure that is
+/// significantly better than those of all runs.
+[[nodiscard]] std::string list_worse_figures(std::span<const MeasuredRow> rows,
+                                             const StoredTable& stored);
+
 }  // namespace behavior::load

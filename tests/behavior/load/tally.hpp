@@ -13,8 +13,8 @@
 namespace behavior::load {
 
 struct GroupTally {
-  bool only_holds =
-      false;  ///< The group holds its locks for good, so it has no throughput or latency.
+  /// The group holds its locks for good, so it has no throughput or latency.
+  bool only_holds = false;
 
   // These exclude the warm-up.
   std::int64_t completed_calls = 0;
@@ -50,6 +50,7 @@ struct Tally {
   sim::Time duration;
   std::vector<GroupTally> groups;
   ClientTally clients;
+  std::int64_t bytes;  ///< What the servers received and sent after the warm-up.
 };
 
 }  // namespace behavior::load

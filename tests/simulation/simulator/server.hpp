@@ -90,6 +90,8 @@ class Server {
   [[nodiscard]] std::string get(const std::string& item) const;
   /// Returns the sum of these figures of `stats`.
   [[nodiscard]] long counted(std::initializer_list<std::string_view> figures) const;
+  /// Returns the size of all requests and responses, including those before a restart.
+  [[nodiscard]] std::int64_t transferred_bytes() const { return transferred_bytes_; }
 
  private:
   void run_main_thread(TcpSocket& listener);
@@ -102,6 +104,7 @@ class Server {
   ProcessState* process_ = nullptr;
   std::shared_ptr<memcachedlock::model::Store> store_;
   int starts_ = 0;
+  std::int64_t transferred_bytes_ = 0;
   std::set<std::string> backdated_items_;
 };
 
