@@ -73,6 +73,43 @@ TEST_F(RenewalBacklog, RenewsAFirstLeaseThatHasLapsedInAStall) {
   })();
 }
 
+TEST(FirstLeases, OfManyClientsCostNoOtherLease) {
+  const sim::Server server;
+  server.host().lag = 60ms;
+  mcl::Lock job(mcl::MemcachedClient(server.address()), "job", {.timeout = 3s});
+  job.lock();
+  const sim::Time end = sim::now() + 20s;
+  std::deque<std::jthread> writers;
+  for (int index = 0; index < 40; ++index) {
+    writers.emplace_back([&server, end, key = "page" + std::to_string(index)] {
+      sim::sleep(sim::between(1s, 3s));
+      const auto save = mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), key, [] {
+        sim::sleep(sim::between(1'500ms, 4'500ms));
+      });
+      while (sim::now() < end) save();
+    });
+  }
+  writers.clear();
+  EXPECT_TRUE(job.owns_lock());
+}
+
+// The renewal of the set takes up to three quarters of its window.
+TEST(LargeSet, CostsNoShortLease) {
+  const sim::Server server;
+  server.host().lag = 100ms;
+  const mcl::MemcachedClient client(server.address());
+  std::vector<std::string> keys;
+  for (int index = 0; index < 1'000; ++index) keys.push_back("row" + std::to_string(index));
+  mcl::LockSet rows(client, keys, {.timeout = 13s});
+  rows.lock();
+  sim::sleep(sim::between(1ms, 500ms));
+  mcl::Lock lock(client, "short", {.timeout = 1'500ms});
+  lock.lock();
+  sim::sleep(20s);
+  EXPECT_TRUE(lock.owns_lock());
+  EXPECT_TRUE(rows.owns_lock());
+}
+
 TEST(LateResponses, CostNoLeaseBesideZLocks) {
   std::map<std::thread::id, int> responses;  // per connection
   sim::Server server;

@@ -103,6 +103,7 @@ class RenewedEntry final : public Scheduler::Task {
   /// Groups the scheduled renewals by server, so that those at one server share a round trip.
   [[nodiscard]] const void* group() const noexcept override { return &held_entry.lock.server(); }
   [[nodiscard]] double batch_share() const noexcept override;
+  [[nodiscard]] Clock::duration request_time() const noexcept override;
   [[nodiscard]] bool may_be_postponed() const noexcept override;
   [[nodiscard]] bool protects_lease() const noexcept override { return true; }
   void run_batch(Scheduler::Batch batch, std::chrono::milliseconds timeout,
