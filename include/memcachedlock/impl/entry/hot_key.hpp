@@ -7,9 +7,9 @@
 // their appends and keep only one request in flight. The sending thread parses the response for all
 // of them and compacts the log before the next request.
 //
-// A key counts as hot for one second after the process has seen 8 holders, or 32 if the key also
-// has writers. A waiter that last saw a very long log also pauses for a random time before it
-// appends, so that another process's compacting `cas` has a chance to succeed.
+// A key counts as hot for one second after the process has seen 8 holders. A waiter that last saw a
+// very long log also pauses for a random time before it appends, so that another process's
+// compacting `cas` has a chance to succeed.
 #pragma once
 
 #include <chrono>
