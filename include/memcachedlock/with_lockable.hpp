@@ -73,10 +73,9 @@ struct RunLockable {
     const std::stop_token& stop = limits.stop;
 
     // On the library's locks, try_lock_for() would make a `max_pending` rejection look like a
-    // timeout.
+    // timeout, and would wait for the restart pause beyond the deadline.
     if constexpr (is_own_lock<AnyLock>) {
-      if (longest && !limits.skip_if_held)
-        return detail::lock_within(lock, wait_limit(*longest), stop);
+      if (longest) return detail::lock_within(lock, wait_limit(*longest), limits);
     }
 
     if (!stop.stop_possible()) {

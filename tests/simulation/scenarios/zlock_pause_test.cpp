@@ -1,6 +1,9 @@
 // Which calls of a ZLock with the default options wait for the restart pause.
 #include <array>
+#include <functional>
+#include <memcachedlock/with_lockable.hpp>
 #include <mutex>
+#include <stop_token>
 #include <string>
 #include <thread>
 #include <vector>
@@ -142,6 +145,91 @@ TEST_F(ZLockPause, EndsAtADeadline) {
   const auto call = mcl::with_zlock<Conflict>(client, "key", [] {});
   const auto deadline = std::chrono::steady_clock::now() + 500ms;
   EXPECT_LT(sim::time_of([&] { EXPECT_THROW(call.with_deadline(deadline)(), mcl::TimedOut); }), 600ms);
+}
+
+TEST_F(ZLockPause, EndsAtADeadlineThatFollowsTheWaitTimeout) {
+  const auto expect_time_out = [&](const auto& call) {
+    server.restart();
+    const auto deadline = std::chrono::steady_clock::now() + 500ms;
+    const auto attempt = [&] { EXPECT_THROW(call(deadline), mcl::TimedOut); };
+    EXPECT_TRUE(sim::is_within(sim::time_of(attempt), 500ms, 510ms));
+  };
+  const auto work = [](const mcl::Lease& /*lease*/) {};
+  const auto save = mcl::with_zlock<Conflict>(client, "key", work, {.max_wait = 200ms});
+  expect_time_out([&](auto deadline) { save.with_deadline(deadline)(); });
+  expect_time_out([&](auto deadline) { (void)save.with_deadline(deadline).try_call(); });
+
+  const auto in_transaction =
+      mcl::with_zlock<Conflict>(client, "key", work, {.transaction = mcl::Transaction::outside});
+  expect_time_out([&](auto deadline) { in_transaction.with_deadline(deadline)(); });
+  expect_time_out([&](auto deadline) { (void)in_transaction.with_deadline(deadline).try_call(); });
+
+  const auto make_lock = [&](const std::string& key) {
+    return mcl::Lock(client, key, {.restart_guard = mcl::RestartGuard::pause});
+  };
+  const auto job = mcl::with_lockable(make_lock, [] { return "key"; }, [] {}, 200ms);
+  expect_time_out([&](auto deadline) { job.with_deadline(deadline)(); });
+  expect_time_out([&](auto deadline) { (void)job.with_deadline(deadline).try_call(); });
+}
+
+TEST_F(ZLockPause, IgnoresTheWaitTimeoutIfItEndsBeforeTheDeadline) {
+  const auto save = mcl::with_zlock<Conflict>(
+      client, "key", [](const mcl::Lease& lease) { return lease.owns_lock(); },
+      {.max_wait = 200ms});
+  server.restart();
+  EXPECT_TRUE(save.with_deadline(std::chrono::steady_clock::now() + 3s)());
+  server.restart();
+  EXPECT_EQ(save.with_deadline(std::chrono::steady_clock::now() + 3s).try_call(), true);
+}
+
+class ZLockInCallback : public ZLockPause {
+ protected:
+  /// Restarts the server, and runs `callback` on a background thread during the restart pause.
+  void after_restart(const std::function<void()>& callback) {
+    mcl::ZLock<Conflict> job(client, "job", {.timeout = 3s, .renew = true});
+    job.lock();
+    bool has_run = false;
+    const std::stop_callback on_loss(job.lost(), [&] {
+      sim::sleep(500ms);  // Other holders restore their locks in the meantime.
+      EXPECT_LT(sim::time_of(callback), 100ms);
+      has_run = true;
+    });
+    server.restart();
+    sim::await([&] { return has_run; });
+  }
+};
+
+TEST_F(ZLockInCallback, RunsUnlockedIfOnlyThePauseBlocksIt) {
+  after_restart([&] {
+    EXPECT_FALSE(token_of_call(client));
+    EXPECT_EQ(server.get("memcachedlock:key"), "");
+  });
+}
+
+TEST_F(ZLockInCallback, RunsInsideAPlainCallThatHasSkippedThePause) {
+  use_the_server();
+  after_restart([&] {
+    mcl::with_zlock<Conflict>(client, "key", [&] {
+      EXPECT_NE(server.get("memcachedlock:key"), "");
+      EXPECT_FALSE(token_of_call(client));
+    })();
+  });
+}
+
+TEST_F(ZLockInCallback, ThrowsIfItsKeyIsHeld) {
+  mcl::Lock holder(Client(server.address()), "key");
+  holder.lock();
+  after_restart([&] { EXPECT_THROW((void)token_of_call(client), mcl::WouldDeadlock); });
+  EXPECT_TRUE(holder.owns_lock());
+}
+
+TEST_F(ZLockInCallback, ThrowsIfItFailsClosedOrWaitsForTheRestartGuard) {
+  after_restart([&] {
+    mcl::ZLock<Conflict> fail_closed(client, "key", {.on_unavailable = mcl::OnUnavailable::fail});
+    EXPECT_THROW(fail_closed.lock(), mcl::WouldDeadlock);
+    mcl::ZLock<Conflict> guarded(client, "key", {.restart_guard = mcl::RestartGuard::strict});
+    EXPECT_THROW(guarded.lock(), mcl::WouldDeadlock);
+  });
 }
 
 TEST_F(ZLockPause, OverlapsForTheServersOfASet) {

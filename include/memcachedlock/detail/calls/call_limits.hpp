@@ -20,12 +20,17 @@ namespace memcachedlock::detail {
 /// Thrown internally to unwind a try_call() whose lock is held by another owner.
 struct CallSkipped {};
 
-/// Like try_lock_for(), but throws Overloaded if LockOptions::max_pending rejects the call.
-/// With `is_deadline`, the restart pause counts toward `limit`.
+struct CallLimits;
+
+/// Like try_lock_for(), but the restart pause ends the wait at the call's deadline. If
+/// LockOptions::max_pending rejects the call, a try_call() treats the lock as held, and any other
+/// call throws Overloaded.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock,
                                                     std::optional<std::chrono::nanoseconds> limit,
-                                                    const std::stop_token& stop,
-                                                    bool is_deadline = false);
+                                                    const CallLimits& call);
+
+/// Like lock(), but returns false if the call uses up its time_left().
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_for_call(LockRef lock, const CallLimits& call);
 
 /// Throws RestartGuardTimeout if any key of the lock is known to be blocked by the restart guard,
 /// which grants no locks after a memcached restart until earlier leases have expired.
@@ -54,10 +59,12 @@ struct CallLimits {
   }
 
   [[nodiscard]] bool is_late() const { return deadline && Clock::now() >= *deadline; }
+  [[nodiscard]] std::optional<std::chrono::nanoseconds> time_to_deadline() const {
+    return deadline ? wait_limit(*deadline) : std::nullopt;
+  }
   /// Returns how long the call may still wait, or nullopt if it has no limit of its own.
   [[nodiscard]] std::optional<std::chrono::nanoseconds> time_left() const {
-    if (skip_if_held) return std::chrono::nanoseconds(0);
-    return deadline ? wait_limit(*deadline) : std::nullopt;
+    return skip_if_held ? std::chrono::nanoseconds(0) : time_to_deadline();
   }
   /// Call this before throwing TimedOut. Throws the more specific RestartGuardTimeout if the lock
   /// is unavailable because memcached has recently restarted. Does nothing for a try_call(), which
@@ -90,29 +97,12 @@ struct CallLimits {
     return false;
   }
 
-  /// Acquires a BasicLock or a LockSet within `limit`. If `max_pending` rejects the call, a
-  /// try_call() treats the lock as held, and any other call throws Overloaded.
+  /// Acquires a BasicLock or a LockSet, or throws.
   template <class AnyLock>
-  [[nodiscard]] bool try_acquire_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
-    return skip_if_held ? lock.try_lock_for(limit, stop)
-                        : detail::lock_within(lock, limit, stop, /*is_deadline=*/true);
-  }
-
-  /// Acquires a BasicLock or a LockSet, or throws. `max_wait` is the lock's LockOptions::max_wait.
-  template <class AnyLock>
-  void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
+  void acquire(AnyLock& lock) const {
     if (!skip_if_held && !deadline) return lock.lock(stop);
 
-    const bool is_acquired = acquires_in_time(lock, [&] {
-      const auto remaining = time_left();
-      const bool deadline_comes_first =
-          remaining && (max_wait.count() == 0 ||
-                        std::chrono::ceil<std::chrono::milliseconds>(*remaining) <= max_wait);
-      if (deadline_comes_first) return try_acquire_within(lock, *remaining);
-      lock.lock(stop);
-      return true;
-    });
-    if (is_acquired) return;
+    if (acquires_in_time(lock, [&] { return detail::lock_for_call(lock, *this); })) return;
     check_restart_guard(lock);
     give_up(LockRef(lock).key(), detail::lock_scope_suffix(lock));
   }

@@ -35,8 +35,7 @@ enum class OuterWait {
 /// Tries to acquire a lock for which the call will otherwise wait. If the lock is held, the
 /// observer gets no event, because that wait reports the contention and its outcome. Throws
 /// Overloaded if LockOptions::max_pending rejects the call.
-[[nodiscard]] MEMCACHEDLOCK_EXPORT bool try_lock_before_wait(LockRef lock,
-                                                             const std::stop_token& stop);
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool try_lock_before_wait(LockRef lock, const CallLimits& call);
 /// Records that the transaction will not be retried, so that a conflict leaves no lock reserved.
 MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 /// Returns whether note_last_attempt() was called for this thread's innermost DeferredWaits.

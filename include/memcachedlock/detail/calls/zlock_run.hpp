@@ -108,7 +108,7 @@ class ZLockRun {
 
   template <class Result, class Body, class CheckArguments>
   Result run_and_retry(Body& body, const CheckArguments& check_arguments) {
-    limits_.acquire(lock_, options_.max_wait);
+    limits_.acquire(lock_);
     std::unique_lock<AnyLock> unlock_guard(lock_, std::adopt_lock);
     const Lease first_attempt_lease = lock_.lease();
     const Repetition retryability =
@@ -191,8 +191,8 @@ class ZLockRun {
   /// last attempt, because the application may retry on its own and would have to wait again.
   AfterAcquire acquire_in_outer_transaction() {
     const auto try_lock = [&] {
-      if (!limits_.skip_if_held) return detail::try_lock_before_wait(lock_, limits_.stop);
-      return limits_.try_acquire_within(lock_, std::chrono::seconds(0));
+      return limits_.skip_if_held ? detail::lock_for_call(lock_, limits_)
+                                  : detail::try_lock_before_wait(lock_, limits_);
     };
     if (limits_.acquires_in_time(lock_, try_lock)) return AfterAcquire::run;
 
@@ -204,7 +204,7 @@ class ZLockRun {
         detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
     if (wait_strategy == OuterWait::later) return AfterAcquire::restart_transaction;
 
-    limits_.acquire(lock_, options_.max_wait);
+    limits_.acquire(lock_);
     if (wait_strategy == OuterWait::now_and_run) return AfterAcquire::run;
 
     // A fail-open acquire returns without the lock after a deadlock or during an outage. Run the

@@ -74,7 +74,7 @@ struct LockedCallRunner {
   template <class Result, class F, class... Args>
   Result run(const std::string& key, const CallLimits& limits, F& callable, Args&&... args) const {
     AnyLock lock(client.current(), key, options);
-    limits.acquire(lock, options.max_wait);
+    limits.acquire(lock);
     return detail::run_and_release<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
@@ -84,7 +84,7 @@ struct LockedCallRunner {
              Args&&... args) const {
     constexpr LockType type = std::same_as<AnyLock, RLock> ? LockType::rlock : LockType::lock;
     LockSet locks(client.current(), std::move(keys), options, type);
-    limits.acquire(locks, options.max_wait);
+    limits.acquire(locks);
     return detail::run_and_release<Result>(locks, describe_keys(locks.keys()), callable,
                                            std::forward<Args>(args)...);
   }

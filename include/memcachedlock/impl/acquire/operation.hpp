@@ -43,8 +43,8 @@ struct WaitContext {
   /// it twice.
   Clock::time_point last_restart_pause_end = {};
   std::optional<Clock::time_point> first_restart_pause_end = {};
-  /// Whether `deadline` comes from Locked::with_deadline(), after which the lock would be useless.
-  bool is_deadline_fixed = false;
+  /// The time given to Locked::with_deadline(), after which the lock would be useless.
+  std::optional<Clock::time_point> call_deadline = {};
   /// Whether the acquire had to wait because memcached was down, or because memcached was restarted
   /// or flushed while the owner held the key in an enclosing call. The enclosing call's lease may
   /// have expired during that wait.
@@ -58,18 +58,23 @@ struct WaitContext {
   const PendingCall* queued_call = nullptr;
   ContentionReport contention_report = ContentionReport::by_this_acquire;
 
-  /// Extends the deadline so that the restart pause, which lasts until `end`, does not count
-  /// against the wait timeout. Returns whether the acquire should wait for the pause to end. A
-  /// callback in one of the library's background threads must not wait, because this process may
-  /// need that thread to reclaim its own locks during the pause.
+  /// Returns whether the acquire runs in a callback on one of the library's background threads.
+  [[nodiscard]] bool is_in_callback() const {
+    return mode == WaitMode::no_wait && Scheduler::is_background();
+  }
+  /// Extends the deadline, at most until `call_deadline`, so that the restart pause, which lasts
+  /// until `end`, does not count against the wait timeout. Returns whether the acquire can wait for
+  /// the pause to end. A callback must not wait, because this process may need its thread to
+  /// reclaim its own locks during the pause.
   [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
-    if (is_deadline_fixed || (mode == WaitMode::no_wait && Scheduler::is_background()))
-      return false;
+    if (is_in_callback()) return false;
+    const auto limit = call_deadline.value_or(Clock::time_point::max());
     const auto new_pause_start = std::max(Clock::now(), last_restart_pause_end);
-    if (!deadline || end <= new_pause_start) return true;
-    deadline = std::max(*deadline, new_pause_start) + (end - new_pause_start);
-    last_restart_pause_end = end;
-    return true;
+    if (deadline && end > new_pause_start) {
+      deadline = std::min(limit, std::max(*deadline, new_pause_start) + (end - new_pause_start));
+      last_restart_pause_end = end;
+    }
+    return end < limit;
   }
   [[nodiscard]] bool has_deadline_passed() const { return deadline && Clock::now() >= *deadline; }
   /// Returns when to wake up next while waiting until `time`. The result is capped by the deadline,

@@ -135,7 +135,7 @@ std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
   }
 
   LockCore multi_key_lock(to_lock_keys(wait.keys));
-  if (!multi_key_lock.lock_within(wait_timeout, wait.limits.stop))
+  if (!multi_key_lock.lock_within(wait_timeout, wait.limits))
     return OuterAttempt::FailedWait{wait.contended_keys, wait_timeout};
 
   const bool holds_all_keys = multi_key_lock.owns_lock();

@@ -11,6 +11,7 @@
 #include "../lease/release_operation.hpp"
 #include "hold_table.hpp"
 #include "lock_hold.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
 
 namespace memcachedlock::detail {
 
@@ -38,10 +39,10 @@ class LockCore {
 
   void lock(AccessMode access, const std::stop_token& stop);
   [[nodiscard]] bool try_lock(AccessMode access, WaitTimeout limit, const std::stop_token& stop);
-  /// Like try_lock(), but throws Overloaded if LockOptions::max_pending rejects the call.
-  [[nodiscard]] bool lock_within(WaitTimeout limit, const std::stop_token& stop,
-                                 bool is_deadline = false);
-  [[nodiscard]] bool try_lock_before_wait(const std::stop_token& stop);
+  // These three implement the functions of the same names that the wrappers call.
+  [[nodiscard]] bool lock_for_call(const CallLimits& call);
+  [[nodiscard]] bool lock_within(WaitTimeout limit, const CallLimits& call);
+  [[nodiscard]] bool try_lock_before_wait(const CallLimits& call);
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
@@ -73,8 +74,8 @@ class LockCore {
   enum class OnOverload { throw_error, fail_as_if_contended };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(
-      AccessMode access, WaitTimeout limit, const std::stop_token& stop, OnOverload on_overload,
-      ContentionReport report = ContentionReport::by_this_acquire, bool is_deadline = false);
+      AccessMode access, WaitTimeout limit, const CallLimits& call, OnOverload on_overload,
+      ContentionReport report = ContentionReport::by_this_acquire);
   /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
   /// several slots.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_in_mode(AccessMode access) const;
