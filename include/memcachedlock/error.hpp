@@ -270,10 +270,39 @@ class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
 
 /// @cond
 template <>
-inline constexpr auto detail::enumerator_names<ErrorCode> = detail::names(
-    "other", "unavailable", "server_error", "servers_differ", "slots_differ", "would_deadlock",
-    "lease_lost", "invalid_key", "invalid_servers", "invalid_option", "timed_out", "overloaded",
-    "restart_guard_timeout", "cancelled");
+constexpr std::string_view detail::enumerator_name(ErrorCode value) noexcept {
+  switch (value) {
+    case ErrorCode::other:
+      return "other";
+    case ErrorCode::unavailable:
+      return "unavailable";
+    case ErrorCode::server_error:
+      return "server_error";
+    case ErrorCode::servers_differ:
+      return "servers_differ";
+    case ErrorCode::slots_differ:
+      return "slots_differ";
+    case ErrorCode::would_deadlock:
+      return "would_deadlock";
+    case ErrorCode::lease_lost:
+      return "lease_lost";
+    case ErrorCode::invalid_key:
+      return "invalid_key";
+    case ErrorCode::invalid_servers:
+      return "invalid_servers";
+    case ErrorCode::invalid_option:
+      return "invalid_option";
+    case ErrorCode::timed_out:
+      return "timed_out";
+    case ErrorCode::overloaded:
+      return "overloaded";
+    case ErrorCode::restart_guard_timeout:
+      return "restart_guard_timeout";
+    case ErrorCode::cancelled:
+      return "cancelled";
+  }
+  return "unknown";
+}
 /// @endcond
 
 }  // namespace memcachedlock

@@ -124,13 +124,41 @@ MEMCACHEDLOCK_EXPORT Moved move_servers(const MemcachedClient& client, std::stri
 
 /// @cond
 template <>
-inline constexpr auto detail::enumerator_names<MoveProgress::Step> =
-    detail::names("begin", "wait", "finish");
+constexpr std::string_view detail::enumerator_name(MoveProgress::Step value) noexcept {
+  switch (value) {
+    case MoveProgress::Step::begin:
+      return "begin";
+    case MoveProgress::Step::wait:
+      return "wait";
+    case MoveProgress::Step::finish:
+      return "finish";
+  }
+  return "unknown";
+}
 template <>
-inline constexpr auto detail::enumerator_names<MoveOptions::Part> =
-    detail::names("all", "begin", "finish");
+constexpr std::string_view detail::enumerator_name(MoveOptions::Part value) noexcept {
+  switch (value) {
+    case MoveOptions::Part::all:
+      return "all";
+    case MoveOptions::Part::begin:
+      return "begin";
+    case MoveOptions::Part::finish:
+      return "finish";
+  }
+  return "unknown";
+}
 template <>
-inline constexpr auto detail::enumerator_names<Moved> = detail::names("moved", "begun", "already");
+constexpr std::string_view detail::enumerator_name(Moved value) noexcept {
+  switch (value) {
+    case Moved::moved:
+      return "moved";
+    case Moved::begun:
+      return "begun";
+    case Moved::already:
+      return "already";
+  }
+  return "unknown";
+}
 /// @endcond
 
 }  // namespace memcachedlock

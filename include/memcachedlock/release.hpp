@@ -18,8 +18,17 @@ enum class Release {
 
 /// @cond
 template <>
-inline constexpr auto detail::enumerator_names<Release> =
-    detail::names("released", "lost", "unavailable");
+constexpr std::string_view detail::enumerator_name(Release value) noexcept {
+  switch (value) {
+    case Release::released:
+      return "released";
+    case Release::lost:
+      return "lost";
+    case Release::unavailable:
+      return "unavailable";
+  }
+  return "unknown";
+}
 /// @endcond
 
 }  // namespace memcachedlock

@@ -3,9 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
-#include <array>
 #include <concepts>
-#include <cstddef>
 #include <format>
 #include <string_view>
 #include <type_traits>
@@ -18,23 +16,23 @@ struct ServerAddress;
 
 namespace memcachedlock::detail {
 
-template <class... Names>
-constexpr auto names(Names... texts) {
-  return std::array{std::string_view(texts)...};
-}
-/// The names of an enum's values, in declaration order. Each public enum specializes this.
+/// Returns the name of an enumerator. Each public enum specializes this function with a `switch`,
+/// so that the compiler reports a missing name. A table would not do, because g++ exports it, and
+/// an older program would then replace the shared library's table with its own, shorter one.
 template <class Enum>
-inline constexpr std::array<std::string_view, 0> enumerator_names{};
+constexpr std::string_view enumerator_name(Enum value) noexcept = delete;
 
 template <class T>
-concept Formattable = (!enumerator_names<T>.empty()) || std::same_as<T, FencingToken> ||
-                      std::same_as<T, Key> || std::same_as<T, ServerAddress>;
+concept NamedEnum = std::is_enum_v<T> && requires(T value) { detail::enumerator_name(value); };
+
+template <class T>
+concept Formattable = NamedEnum<T> || std::same_as<T, FencingToken> || std::same_as<T, Key> ||
+                      std::same_as<T, ServerAddress>;
 
 template <Formattable T>
 auto formatted_text(const T& value) {
   if constexpr (std::is_enum_v<T>) {
-    const auto index = static_cast<std::size_t>(value);
-    return index < enumerator_names<T>.size() ? enumerator_names<T>[index] : "unknown";
+    return detail::enumerator_name(value);
   } else if constexpr (std::same_as<T, Key>) {
     return std::string_view(value.text());
   } else {
