@@ -19,7 +19,9 @@ class ForkGuarded {
       guarded_value_.acquire();
     }
     ~Locked() {
-      guarded_value_.owner_generation_.store(0, std::memory_order_release);
+      // notify_one() does nothing if it counts no waiter. With a release store, the CPU could read
+      // that count first, and miss a thread that begins to wait before the store is visible.
+      guarded_value_.owner_generation_.store(0, std::memory_order_seq_cst);
       guarded_value_.owner_generation_.notify_one();
     }
     Locked(const Locked&) = delete;
