@@ -1,13 +1,12 @@
 // Controls which thread runs application callbacks, namely observers and lost() callbacks.
 #pragma once
 
-#include <condition_variable>
 #include <cstddef>
 #include <exception>
 #include <functional>
-#include <mutex>
 #include <vector>
 
+#include "../platform/condition_variable.hpp"
 #include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
@@ -39,10 +38,10 @@ class Callbacks {
   [[nodiscard]] bool run(std::size_t helper_count) noexcept;
 
  private:
-  std::mutex mutex_;
-  std::condition_variable state_changed_;
-  std::vector<std::function<void()>> pending_callbacks_;
-  std::size_t finished_helper_count_ = 0;
+  Mutex mutex_;
+  ConditionVariable state_changed_;
+  std::vector<std::function<void()>> pending_callbacks_ MCL_GUARDED_BY(mutex_);
+  std::size_t finished_helper_count_ MCL_GUARDED_BY(mutex_) = 0;
 };
 
 /// Call this after an application callback, with the process_generation() from before it. If the

@@ -22,7 +22,7 @@ Callbacks::Forwarding::Forwarding(Callbacks& target_queue) noexcept : target_que
 
 Callbacks::Forwarding::~Forwarding() {
   callback_forwarding_target = nullptr;
-  const std::lock_guard guard(target_queue_.mutex_);
+  const MutexLock lock(target_queue_.mutex_);
   ++target_queue_.finished_helper_count_;
   // Notify under the mutex, because the thread in run() may destroy the queue as soon as it sees
   // that all helper threads have finished.
@@ -32,26 +32,26 @@ Callbacks::Forwarding::~Forwarding() {
 Callbacks* Callbacks::forwarding_target() noexcept { return callback_forwarding_target; }
 
 void Callbacks::add(std::function<void()> callback) {
-  const std::lock_guard guard(mutex_);
+  const MutexLock lock(mutex_);
   pending_callbacks_.push_back(std::move(callback));
   state_changed_.notify_one();
 }
 
 bool Callbacks::run(std::size_t helper_count) noexcept {
   const unsigned generation = process_generation();
-  std::unique_lock guard(mutex_);
   for (;;) {
-    state_changed_.wait(guard, [&] {
-      return !pending_callbacks_.empty() || finished_helper_count_ == helper_count;
-    });
-    if (pending_callbacks_.empty()) return true;
-    const auto batch = std::exchange(pending_callbacks_, {});
-    guard.unlock();
+    std::vector<std::function<void()>> batch;
+    {
+      const MutexLock lock(mutex_);
+      while (pending_callbacks_.empty() && finished_helper_count_ != helper_count)
+        state_changed_.wait(mutex_);
+      batch.swap(pending_callbacks_);
+    }
+    if (batch.empty()) return true;
     for (const auto& callback : batch) {
       callback();
       if (generation != process_generation()) return false;
     }
-    guard.lock();
   }
 }
 

@@ -3,8 +3,6 @@
 
 #include <pthread.h>
 
-#include <condition_variable>
-
 #include "clock.hpp"
 #include "mutex.hpp"
 
@@ -16,21 +14,33 @@ namespace memcachedlock::detail {
 /// function. Every wait may end spuriously. Thread-safe.
 class ConditionVariable {
  public:
-  void notify_one() noexcept { condition_.notify_one(); }
-  void notify_all() noexcept { condition_.notify_all(); }
+  /// The clock is an attribute, because libfaketime shifts the monotonic clock but does not
+  /// translate the deadline of pthread_cond_clockwait().
+  ConditionVariable() noexcept {
+    pthread_condattr_t attributes;
+    pthread_condattr_init(&attributes);
+    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    pthread_cond_init(&condition_, &attributes);
+    pthread_condattr_destroy(&attributes);
+  }
+  ~ConditionVariable() { pthread_cond_destroy(&condition_); }
+  ConditionVariable(const ConditionVariable&) = delete;
+  ConditionVariable& operator=(const ConditionVariable&) = delete;
+
+  void notify_one() noexcept { pthread_cond_signal(&condition_); }
+  void notify_all() noexcept { pthread_cond_broadcast(&condition_); }
 
   void wait(Mutex& mutex) MCL_REQUIRES(mutex) {
-    pthread_cond_wait(condition_.native_handle(), mutex.native_handle());
+    pthread_cond_wait(&condition_, mutex.native_handle());
   }
 
   void wait_until(Mutex& mutex, Clock::time_point deadline) MCL_REQUIRES(mutex) {
     const timespec time = to_monotonic_time(deadline);
-    pthread_cond_clockwait(condition_.native_handle(), mutex.native_handle(), CLOCK_MONOTONIC,
-                           &time);
+    pthread_cond_timedwait(&condition_, mutex.native_handle(), &time);
   }
 
  private:
-  std::condition_variable condition_;
+  pthread_cond_t condition_{};
 };
 
 }  // namespace memcachedlock::detail
