@@ -13,6 +13,7 @@
 
 #include "../base/failure.hpp"
 #include "../platform/fork_gate.hpp"
+#include "../platform/pinned_module.hpp"
 #include "descriptor.hpp"
 
 namespace memcachedlock::detail {
@@ -80,6 +81,7 @@ OpenSslExitGuard::OpenSslExitGuard() noexcept {
   if (!is_usable_ || are_handlers_registered.exchange(true)) return;
   pthread_atfork(nullptr, nullptr, [] { openssl_guard_count = 0; });
 #if OPENSSL_VERSION_NUMBER < 0x40000000L  // OpenSSL 4 has no exit handler.
+  pin_this_module();
   // OpenSSL calls this handler during its cleanup, when OPENSSL_init_ssl() already fails but
   // nothing has been freed yet.
   OPENSSL_atexit([] { wait_until_zero(openssl_guard_count); });

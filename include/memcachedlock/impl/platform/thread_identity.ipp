@@ -6,6 +6,8 @@
 #include <atomic>
 #include <system_error>
 
+#include "pinned_module.hpp"
+
 namespace memcachedlock::detail {
 
 namespace {
@@ -29,6 +31,7 @@ void throw_if_pthread_error(int error) {
 pthread_key_t thread_data_key() {
   unsigned key_plus_one = thread_data_key_plus_one.load();
   if (key_plus_one != 0) return key_plus_one - 1;
+  pin_this_module();
   pthread_key_t new_key{};
   // This destructor runs after the destructors of the thread's thread_local objects.
   throw_if_pthread_error(
