@@ -13,9 +13,9 @@ source tests/support/need.sh
 
 # The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
 # low priority. It runs `quick` and `more` within `debian13`.
-sleeping_stages="debian13 workloads behavior interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
+sleeping_stages="debian13 workloads behavior comparison interposed compatibility manual cost release benchmarks torture oldest arm64 i386 tsan asan"
 computing_stages="newest packages models warnings lint"
-ci_stages="quick more workloads behavior interposed compatibility manual cost"
+ci_stages="quick more workloads behavior interposed compatibility manual cost sanitizers"
 
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
@@ -53,6 +53,7 @@ stage_behavior() {
   build release "behavior_table load_table"
   tests/behavior/run.sh
 }
+stage_comparison() { tests/behavior/compare.sh; }
 stage_interposed() { run_label interposed 4; }
 stage_compatibility() { run_label compatibility 12; }
 stage_manual() { run_label manual 6; }
@@ -76,9 +77,9 @@ stage_torture() {
 }
 stage_sanitizers() {
   build tsan lock_test
-  build asan lock_test
   ctest --preset tsan -L '^lock_test$' -E "$of_one_thread|$of_no_sanitizer"
-  ctest --preset asan -L '^lock_test$' -E "$of_no_sanitizer"
+  build asan workload_test
+  build/asan/tests/simulation/workload_test --seeds=10
 }
 # --all compiles for the next two stages while earlier ones sleep.
 stage_prebuild() {
@@ -102,6 +103,7 @@ stage_oldest() { tests/packaging/oldest_test.sh; }
 stage_debian13() { tests/packaging/debian_13_test.sh; }
 stage_warnings() { build install all; }
 stage_lint() { tests/lint/run.sh; }
+stage_lint_changed() { tests/lint/run.sh --changed; }
 stage_models() { tests/model/run.sh --short; }
 stage_newest() { tests/packaging/newest_test.sh; }
 stage_packages() { tests/packaging/package_managers_test.sh; }
@@ -118,7 +120,7 @@ stage_coverage() {
 packages_of() {
   case $1 in
     quick) echo $quick_packages ${CI:+$optional_packages} ;;
-    more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish nutcracker ;;
+    more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish nutcracker faketime ;;
     warnings) echo libcli11-dev nlohmann-json3-dev ;;
     models) echo spin ;;
     newest) echo memcached ;;
@@ -149,11 +151,11 @@ run() {
 beside=
 case $* in
   "") set -- quick ;;
-  --ci) beside="warnings lint"; set -- $ci_stages ;;
+  --ci) beside="warnings lint_changed"; set -- $ci_stages ;;
   --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,8s/^# //p' tests/run.sh; exit ;;
-  --list) printf '%s\n' quick more sanitizers $sleeping_stages $computing_stages; exit ;;
+  --list) printf '%s\n' quick more sanitizers lint_changed $sleeping_stages $computing_stages; exit ;;
 esac
 for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }

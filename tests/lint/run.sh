@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Runs clang-tidy on all that CMake compiles: the library, the program, the examples and the tests. Fails for each
 # finding that older_findings.txt does not list. That file names a finding by its file, its check and the text of
-# its line, so that it still fits when lines move.
+# its line, so that it still fits when lines move. With --changed, it omits the tests that have not changed since the last release.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source tests/support/last_release.sh
 export LC_ALL=C
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1  # Page faults are slow in a virtual machine.
 log=build/lint/clang-tidy.log
+must_be_found=tests/lint/unguarded_write.cpp
 
 # Version 22 takes half the time of earlier ones, because it does not search the headers of the system.
 # Nothing is built. The sources are read many at once, because most of the time goes into their headers.
@@ -19,11 +21,17 @@ mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
   grep -h '^#include' "${examples[@]}" | awk '!seen[$0]++'
   printf '%s\n' "${examples[@]}" | awk '{ printf "namespace example_%d {\n#include \"%s\"\n}\n", NR, $0 }'
 } >build/lint/examples.cpp
+database=build/lint
+if [ "${1:-}" = --changed ] && git cat-file -e "$last_release" 2>/dev/null; then
+  database=build/lint/changed
+  { git diff --name-only "$last_release" && git ls-files --others --exclude-standard && echo $must_be_found; } |
+    tests/lint/select_changed.py build/lint/compile_commands.json $database
+fi
 # Also left out: files that only include a header.
 others='^(?!.*/build/lint/(examples/|tests/alone/))'
 {
   clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++23 -Iinclude -Iexamples{,/catalog,/handler} &&
-    run-clang-tidy-22 "${tidy[@]}" -p build/lint "$others"
+    run-clang-tidy-22 "${tidy[@]}" -p $database "$others"
 } 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log || { grep -E 'error|signal' $log; exit 1; }
 
 # A header's finding is reported for each source that includes it, and a template's for each instance.
@@ -34,5 +42,6 @@ findings() {
 }
 # These checks only ask for newer spellings, and most tests predate them.
 restyles_a_test='^(tests|examples)/[^ ]* \[[a-z]*-(use-ranges|use-starts-ends-with|container-contains)\]'
-new=$(findings | sed -E "\%$restyles_a_test%d" | comm -23 - <(sort tests/lint/older_findings.txt))
+grep -q "$must_be_found.*thread-safety" $log || { echo "clang-tidy has not reported $must_be_found"; exit 1; }
+new=$(findings | sed -E "\%$restyles_a_test%d; \%^$must_be_found %d" | comm -23 - <(sort tests/lint/older_findings.txt))
 [ -z "$new" ] || { printf '%s\n' "$new" "$log explains these findings"; exit 1; }
