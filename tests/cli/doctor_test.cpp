@@ -228,10 +228,10 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   EXPECT_EQ(full.status, 2);
 }
 
-/// Makes the server behind the proxy report this version and this setting or counter.
-void report_through(FaultProxy& proxy, const LocalServer& server, const std::string& version,
-                    const std::string& setting) {
-  proxy.follow([=, &server](std::string& request) {
+/// Returns a script that makes the server report this version and this setting or counter.
+FaultProxy::Script reporting(const LocalServer& server, const std::string& version,
+                             const std::string& setting) {
+  return [=, &server](std::string& request) {
     if (!request.starts_with("stats")) return std::string();
     std::string response = server.ask(request.substr(0, request.find('\r')), "END\r\n");
     request.clear();
@@ -241,13 +241,13 @@ void report_through(FaultProxy& proxy, const LocalServer& server, const std::str
       response.insert(0, stat + "\r\n");
     }
     return response;
-  });
+  };
 }
 
 Ended doctor_for(const std::string& version, const std::string& setting) {
   const LocalServer server({"-M", "-F"});
   FaultProxy proxy(server.port());
-  report_through(proxy, server, version, setting);
+  proxy.follow(reporting(server, version, setting));
   return run_at(proxy.address(), {"doctor"});
 }
 
@@ -289,7 +289,7 @@ TEST(TwoServersWithTheSameStartAndProcessId, AreNotTakenForOne) {
   const LocalServer server({"-M", "-F"});
   const LocalServer other({"-M", "-F"});
   FaultProxy twin(other.port());
-  report_through(twin, server, "1.6.38", "slab_automove 0");
+  twin.follow(reporting(server, "1.6.38", "slab_automove 0"));
   const std::string list = server.address() + ',' + twin.address();
   EXPECT_FALSE(contains(run_at(list, {"doctor"}).output, "are the same server"));
   const Ended ended = run_at(list, {"run", "job", "--", "true"});
@@ -327,7 +327,7 @@ std::string notes_for(const std::string& version, const std::string& setting,
                       const std::string& mode = "--best-effort=off") {
   const LocalServer server({"-M", "-F"});
   FaultProxy proxy(server.port());
-  report_through(proxy, server, version, setting);
+  proxy.follow(reporting(server, version, setting));
 
   Ended ended;
   EXPECT_TRUE(eventually([&] {  // A busy machine can cause a warning about latency.
@@ -355,6 +355,50 @@ TEST(DoctorNotes, RecommendUpgradingAProxyThatMisreadsBatches) {
   for (const char* const version : {"1.6.34", "1.6.39"})
     EXPECT_EQ(notes_for(version, "proxy_enabled yes", "--best-effort"), "");
   EXPECT_EQ(notes_for("1.6.38", "proxy_enabled no", "--best-effort"), "");
+}
+
+/// Runs `doctor` behind an imitation of the built-in proxy of memcached 1.6.38. The real one
+/// misreads a batch only if a packet ends inside a value, whereas this one assumes the worst of
+/// every batch that needs a second packet.
+Ended doctor_behind_misreading_proxy(std::size_t packet_size, const std::string& prefix) {
+  const LocalServer server;
+  FaultProxy proxy(server.port());
+  const auto report = reporting(server, "1.6.38", "proxy_enabled yes");
+  proxy.follow([=](std::string& request) {
+    if (!request.starts_with("append ") || request.rfind("gets ") <= packet_size)
+      return report(request);
+    request.clear();
+    return std::string("CLIENT_ERROR bad data chunk\r\n");
+  });
+  return run_at(proxy.address(), {"--best-effort", "--prefix", prefix, "doctor"});
+}
+
+TEST(DoctorNotes, NameAProxyThatMisreadsBatchesWithoutTriggeringItsBug) {
+  constexpr std::size_t smallest_ipv6_payload = 1208;
+  for (const std::size_t prefix_size : {1U, 14U, 64U}) {
+    const Ended ended =
+        doctor_behind_misreading_proxy(smallest_ipv6_payload, std::string(prefix_size, 'p'));
+    EXPECT_LT(ended.status, 2) << ended.output;  // A busy machine can cause a latency warning.
+    EXPECT_TRUE(contains(ended.output, "1.6.39")) << prefix_size;
+  }
+}
+
+TEST(DoctorNotes, NameAProxyThatHasMisreadABatch) {
+  const Ended ended = doctor_behind_misreading_proxy(/*packet_size=*/100, "prefix:");
+  EXPECT_EQ(ended.status, 2);
+  EXPECT_TRUE(contains(ended.output, "1.6.39"));
+}
+
+TEST_F(Cli, DoctorDoesNotAskAnUnavailableProxyForItsStatistics) {
+  FaultProxy proxy(server.port());
+  proxy.follow([](std::string& request) {
+    if (request.contains("gets ")) request.clear();
+    return std::string();
+  });
+  const Ended ended =
+      run_at(proxy.address(), {"--best-effort", "--request-timeout", "200ms", "doctor"});
+  EXPECT_TRUE(contains(ended.output, "is unavailable"));
+  EXPECT_FALSE(contains(proxy.requests(), "stats"));
 }
 
 }  // namespace
