@@ -93,15 +93,32 @@ TEST(FirstLeases, OfManyClientsCostNoOtherLease) {
   EXPECT_TRUE(job.owns_lock());
 }
 
-// The renewal of the set takes up to three quarters of its window.
-TEST(LargeSet, CostsNoShortLease) {
+// The restart watch polls a distant server continuously while it has 1,000 keys to watch, and so
+// competes with the renewals for a connection.
+class LargeSet : public testing::Test {
+ protected:
+  LargeSet() { server.host().lag = 100ms; }
+  [[nodiscard]] mcl::LockSet lock_set() const {
+    std::vector<std::string> keys;
+    for (int index = 0; index < 1'000; ++index) keys.push_back("row" + std::to_string(index));
+    mcl::LockSet set(client, keys, {.timeout = 13s});
+    set.lock();
+    return set;
+  }
+
   const sim::Server server;
-  server.host().lag = 100ms;
-  const mcl::MemcachedClient client(server.address());
-  std::vector<std::string> keys;
-  for (int index = 0; index < 1'000; ++index) keys.push_back("row" + std::to_string(index));
-  mcl::LockSet rows(client, keys, {.timeout = 13s});
-  rows.lock();
+  const mcl::MemcachedClient client{server.address()};
+};
+
+TEST_F(LargeSet, KeepsItsLeaseBesideTheRestartWatch) {
+  const mcl::LockSet rows = lock_set();
+  sim::sleep(20s);
+  EXPECT_TRUE(rows.owns_lock());
+}
+
+// The renewal of the set takes up to three quarters of its window.
+TEST_F(LargeSet, CostsNoShortLease) {
+  const mcl::LockSet rows = lock_set();
   sim::sleep(sim::between(1ms, 500ms));
   mcl::Lock lock(client, "short", {.timeout = 1'500ms});
   lock.lock();

@@ -10,6 +10,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <thread>
 #include <vector>
 
 #include "../net/handshake_throttle.hpp"
@@ -57,8 +58,8 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   /// Stops opening connections for `pause_after_failure`, so that requests wait for the open ones.
   /// `cause` says why a new connection has failed.
   void pause_new_connections(std::string cause);
-  /// If no connection is idle, makes requests wait up to `delay` for an open connection before they
-  /// open a new one.
+  /// Makes the calling thread wait up to `delay` for an open connection before it opens a new one.
+  /// Other threads still grow the pool, so that they do not keep taking turns with this one.
   void delay_new_connections(Clock::duration delay);
   /// Closes the idle connections, except those to the run of memcached that `kept_incarnation`
   /// identifies.
@@ -96,6 +97,8 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
   /// Closes the connections that have been idle since `time`, except the one to be lent next.
   void close_unused_since(Clock::time_point time) MCL_REQUIRES(mutex_);
+  /// Returns until when the calling thread should wait for an open connection.
+  [[nodiscard]] Clock::time_point end_of_pause() const MCL_REQUIRES(mutex_);
   [[nodiscard]] bool may_open_connection(Clock::time_point now) const MCL_REQUIRES(mutex_);
   std::optional<ConnectionOrPermit> try_reserve_new_connection(Clock::time_point now)
       MCL_REQUIRES(mutex_);
@@ -122,6 +125,9 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   // `connection_count_`.
   std::size_t opening_connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   Clock::time_point no_new_connections_until_ MCL_GUARDED_BY(mutex_){};
+  // The last caller of delay_new_connections(), and the end of its delay.
+  std::thread::id delayed_thread_ MCL_GUARDED_BY(mutex_);
+  Clock::time_point delayed_until_ MCL_GUARDED_BY(mutex_){};
   std::string pause_cause_ MCL_GUARDED_BY(mutex_);  // Empty if connections are only delayed.
   // Declared last, so that the pool is listed only while its other members exist.
   const ExitRegistration exit_registration_{*this};

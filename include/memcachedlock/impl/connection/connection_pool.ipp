@@ -91,26 +91,29 @@ void ConnectionPool::pause_new_connections(std::string cause) {
 
 void ConnectionPool::delay_new_connections(Clock::duration delay) {
   const MutexLock lock(mutex_);
-  if (!idle_connections_.empty()) return;
-  const auto now = Clock::now();
-  if (now >= no_new_connections_until_) pause_cause_.clear();
-  no_new_connections_until_ = std::max(no_new_connections_until_, now + delay);
+  delayed_thread_ = std::this_thread::get_id();
+  delayed_until_ = Clock::now() + delay;
 }
 
 PoolShortage ConnectionPool::shortage_since(Clock::time_point began) {
   using Kind = PoolShortage::Kind;
   const MutexLock lock(mutex_);
   if (connection_count_ == max_connections_) return {Kind::all_in_use};
-  if (began < no_new_connections_until_ && !pause_cause_.empty())
-    return {Kind::connect_failed, pause_cause_};
+  if (began < no_new_connections_until_) return {Kind::connect_failed, pause_cause_};
   return {handshake_throttle_ != nullptr ? Kind::handshake_pending : Kind::not_grown};
+}
+
+Clock::time_point ConnectionPool::end_of_pause() const {
+  return std::this_thread::get_id() == delayed_thread_
+             ? std::max(no_new_connections_until_, delayed_until_)
+             : no_new_connections_until_;
 }
 
 bool ConnectionPool::may_open_connection(Clock::time_point now) const {
   // A pause needs a connection to wait for. With TLS, even one that is still being opened counts,
   // because further handshakes would add to an overload.
   const bool can_wait = connection_count_ > (sessions_ ? 0 : opening_connection_count_);
-  return connection_count_ < max_connections_ && (!can_wait || now >= no_new_connections_until_);
+  return connection_count_ < max_connections_ && (!can_wait || now >= end_of_pause());
 }
 
 bool ConnectionPool::is_exhausted() {
@@ -131,7 +134,7 @@ Clock::time_point ConnectionPool::next_chance_to_open(Clock::time_point tried_at
   const auto if_later = [&](Clock::time_point time) {
     return time > tried_at ? time : Clock::time_point::max();
   };
-  const auto pause_end = if_later(no_new_connections_until_);
+  const auto pause_end = if_later(end_of_pause());
   if (handshake_throttle_ == nullptr) return pause_end;
   return std::min(pause_end, if_later(handshake_throttle_->earliest_begin(handshake_priority())));
 }

@@ -19,10 +19,11 @@ namespace memcachedlock::detail {
 /// 2. A renewal is *urgent* if less than half of its window would remain after one more request.
 ///    Urgent renewals run before all others, earliest deadline first. Equal shares would leave a
 ///    short lease too little time for its own request and for those ahead of it.
-/// 3. If that has overtaken the most overdue urgent renewal seven times in a row, this renewal runs
-///    next. A steady backlog of short leases would otherwise delay a long lease until its last
+/// 3. The most overdue urgent renewal runs next once seven others in a row have overtaken it.
+///    A steady backlog of short leases would otherwise delay a long lease until its last
 ///    second.
-/// 4. A provisional lease is never urgent, because its expiry causes at worst a conflict.
+/// 4. A provisional lease is never urgent, because its expiry causes at worst a conflict. It can
+///    therefore expire while the thread is close to overload.
 ///
 /// No other lease is therefore lost if the order of deadlines would keep them all with a little
 /// less than half of the thread's capacity. The class reads no clock, and is not thread-safe.
