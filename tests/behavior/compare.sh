@@ -53,7 +53,7 @@ mapfile -t rows < <(rows_of "$work/suspected")
 
 unexplained=0
 for row in "${rows[@]}"; do
-  if ! grep -F "$row " "$work/persistent" >"$work/figures"; then
+  if ! awk -v row="$row " 'index($0, row) == 1' "$work/persistent" | grep . >"$work/figures"; then
     echo "$row is worse only with some seeds"
     continue
   fi

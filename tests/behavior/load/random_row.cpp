@@ -26,6 +26,10 @@ std::string_view name_of(Api api) {
   return api_names.at(static_cast<std::size_t>(std::to_underlying(api)));
 }
 
+/// Settings that are drawn independently rarely saturate anything, so two thirds of the rows aim at
+/// one resource.
+enum class Bottleneck { any, connections, renewal_thread };
+
 class Generator {
  public:
   explicit Generator(std::uint64_t number) : random_(number) {
@@ -39,12 +43,14 @@ class Generator {
         {.round_trip = one_of<sim::Time>({near, 5ms, far, 60ms, 60ms}),
          .flags = one_of({recommended, recommended, stock}),
          .fault = one_of({none, none, none, none, late, loss, stall, restart})}};
-    workload_.clients = one_of({1, 1, 1, 2, 40});
+    bottleneck_ = one_of({Bottleneck::any, Bottleneck::connections, Bottleneck::renewal_thread});
+    workload_.clients =
+        bottleneck_ == Bottleneck::renewal_thread ? one_of({1, 40, 40}) : one_of({1, 1, 1, 2, 40});
     workload_.protocol = is_one_in(8) ? mcl::Protocol::binary : mcl::Protocol::text;
     workload_.warm_up = 3s;
 
     for (int count = one_of({1, 1, 2}); count > 0; --count) add_callers();
-    if (is_one_in(2)) add_holders();
+    if (bottleneck_ == Bottleneck::renewal_thread || is_one_in(3)) add_holders();
     return std::move(workload_);
   }
 
@@ -82,12 +88,24 @@ class Generator {
         std::min(one_of({1, 4, 12, 24, 40, 120}), max_threads_per_group / group.processes);
     group.shared_keys = one_of({0, 0, 0, 1, 4, 30});
     group.work = one_of<sim::Time>({0ms, 5ms, 20ms, 200ms, 1'500ms});
-    group.extra_work = 2 * group.work;
     group.pause = one_of<sim::Time>({0ms, 0ms, 20ms, 500ms});
+    if (bottleneck_ != Bottleneck::any) aim_at_bottleneck(group);
+    group.extra_work = 2 * group.work;
     if (is_one_in(5)) group.deadline = one_of<sim::Time>({200ms, 2s});
     group.options.timeout = one_of<milliseconds>({1'500ms, 3s, 10s, 30s, 30s});
     if (is_one_in(5)) group.options.max_wait = one_of<milliseconds>({100ms, 1s});
     return group;
+  }
+
+  /// Makes many threads of one process call without a pause, either briefly or for so long that
+  /// their leases need renewals.
+  void aim_at_bottleneck(Group& group) {
+    group.processes = 1;
+    group.threads = one_of({12, 24, 40, 120});
+    group.shared_keys = 0;
+    group.pause = 0s;
+    group.work = bottleneck_ == Bottleneck::connections ? one_of<sim::Time>({0ms, 5ms})
+                                                        : one_of<sim::Time>({200ms, 1'500ms});
   }
 
   void add_exclusive_callers() {
@@ -149,6 +167,7 @@ class Generator {
   }
 
   std::mt19937_64 random_;
+  Bottleneck bottleneck_ = Bottleneck::any;
   Workload workload_;
 };
 
