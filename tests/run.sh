@@ -155,7 +155,7 @@ case $* in
   --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,8s/^# //p' tests/run.sh; exit ;;
-  --list) printf '%s\n' quick more sanitizers lint_changed $sleeping_stages $computing_stages; exit ;;
+  --list) printf '%s\n' quick more sanitizers $sleeping_stages $computing_stages; exit ;;
 esac
 for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
