@@ -3,6 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <optional>
 #include <stdexcept>
 #include <string>
 
@@ -18,7 +19,7 @@ enum class ErrorCode {
   servers_differ,         ///< ServersDiffer
   slots_differ,           ///< SlotsDiffer
   would_deadlock,         ///< WouldDeadlock
-  lease_lost,             ///< LeaseLost
+  lease_lost,             ///< LeaseLost and FenceRejected
   invalid_key,            ///< InvalidKey
   invalid_servers,        ///< InvalidServers
   invalid_option,         ///< InvalidOption
@@ -39,19 +40,31 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
  public:
   /// Constructs an error whose message is `what`, prefixed with the name of the library.
   explicit Error(const std::string& what, std::string key = {}, std::string server = {});
+  /// Constructs a copy that has the code() of `other`, even if `other` is of a derived class.
+  Error(const Error& other);
+  /// Copies the message, key, server and code() of `other`.
+  Error& operator=(const Error& other);
   ~Error() override;
 
   /// Returns the code of the most derived of the classes in this header, so that one `catch` clause
-  /// and a `switch` can tell all errors apart.
-  [[nodiscard]] virtual ErrorCode code() const noexcept { return ErrorCode::other; }
+  /// and a `switch` can tell all errors apart. A copy keeps the code of its original, so you can
+  /// also return errors in a `std::expected<T, Error>`.
+  [[nodiscard]] virtual ErrorCode code() const noexcept { return code_or(ErrorCode::other); }
   /// Returns the affected key, shortened if it is long, or an empty string if there is none.
   [[nodiscard]] const std::string& key() const noexcept { return key_; }
   /// Returns the address of the affected server, or an empty string if there is none.
   [[nodiscard]] const std::string& server() const noexcept { return server_; }
 
+ protected:
+  /// Returns the code of the original if this error is a copy, and otherwise `own_code`.
+  [[nodiscard]] ErrorCode code_or(ErrorCode own_code) const noexcept {
+    return copied_code_.value_or(own_code);
+  }
+
  private:
   std::string key_;
   std::string server_;
+  std::optional<ErrorCode> copied_code_;
 };
 
 /// Thrown when a server is unreachable or does not respond in time. A later retry may succeed.
@@ -89,7 +102,7 @@ class MEMCACHEDLOCK_EXPORT ServerError : public Error {
  public:
   using Error::Error;
   ~ServerError() override;
-  ErrorCode code() const noexcept override { return ErrorCode::server_error; }
+  ErrorCode code() const noexcept override { return code_or(ErrorCode::server_error); }
 };
 
 /// Thrown when clients use different server lists, or when one server name resolves to several
@@ -175,7 +188,7 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
 /// The meaning depends on where it is thrown:
 /// - From with_lock(), the function has already returned, and its writes are not undone. Its result
 ///   is discarded, so store it in a variable of the caller if you need it.
-/// - From fence(), the transaction has not committed. Abort it and start again.
+/// - From fence(), which throws the subclass FenceRejected, the transaction has not committed.
 /// - From an RLock, the owner tried to reenter the lock after losing the lease.
 ///
 /// The message names the likely cause. A longer lease (LockOptions::timeout) survives longer
@@ -186,6 +199,17 @@ class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
   using Error::Error;
   ~LeaseLost() override;
   ErrorCode code() const noexcept override { return ErrorCode::lease_lost; }
+};
+
+/// Thrown when fence() rejects a writer, because a later holder has written or because the writer
+/// holds no lock. Its code() is that of LeaseLost.
+///
+/// You can safely repeat the rejected transaction after you have rolled it back and acquired the
+/// lock again. Do not repeat the transactions that the same function has already committed.
+class MEMCACHEDLOCK_EXPORT FenceRejected : public LeaseLost {
+ public:
+  using LeaseLost::LeaseLost;
+  ~FenceRejected() override;
 };
 
 /// Thrown when a key is empty or is not valid for the call.
@@ -227,7 +251,7 @@ class MEMCACHEDLOCK_EXPORT TimedOut : public Error {
  public:
   using Error::Error;
   ~TimedOut() override;
-  ErrorCode code() const noexcept override { return ErrorCode::timed_out; }
+  ErrorCode code() const noexcept override { return code_or(ErrorCode::timed_out); }
 };
 
 /// Thrown immediately when this process already has LockOptions::max_pending calls for the key
@@ -241,7 +265,8 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
   ErrorCode code() const noexcept override { return ErrorCode::overloaded; }
 };
 
-/// Thrown when a wait times out while the restart guard is blocking the lock.
+/// Thrown when a wait times out, or Locked::try_call() gives up, while the restart guard is
+/// blocking the lock.
 ///
 /// memcached is new or was restarted or flushed, so no lock is granted until earlier leases have
 /// expired (see RestartGuard). A service should report this as an outage rather than as contention.

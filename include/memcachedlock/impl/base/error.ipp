@@ -25,6 +25,21 @@ Error::Error(const std::string& what, std::string key, std::string server)
       key_(std::move(key)),
       server_(std::move(server)) {}
 
+Error::Error(const Error& other)
+    : std::runtime_error(other),
+      key_(other.key_),
+      server_(other.server_),
+      copied_code_(other.code()) {}
+
+Error& Error::operator=(const Error& other) {
+  if (this == &other) return *this;
+  std::runtime_error::operator=(other);
+  key_ = other.key_;
+  server_ = other.server_;
+  copied_code_ = other.code();
+  return *this;
+}
+
 ServersDiffer::ServersDiffer(const std::string& what, std::string ours, std::string theirs,
                              std::string key, std::string server)
     : ServerError(what, std::move(key), std::move(server)),
@@ -44,6 +59,7 @@ ServersDiffer::~ServersDiffer() = default;
 SlotsDiffer::~SlotsDiffer() = default;
 WouldDeadlock::~WouldDeadlock() = default;
 LeaseLost::~LeaseLost() = default;
+FenceRejected::~FenceRejected() = default;
 InvalidKey::~InvalidKey() = default;
 InvalidServers::~InvalidServers() = default;
 InvalidOption::~InvalidOption() = default;
