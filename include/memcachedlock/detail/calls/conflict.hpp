@@ -121,11 +121,10 @@ AnyOf<Conflicts, ConflictResult<has_conflict_as_error<Conflicts>>> add_returned_
 template <class Conflicts>
 Conflicts add_returned_conflicts(const volatile void* result);
 
-/// The conflicts that a ZLock detects in a function that returns `Result`, including the matching
-/// errors of a std::expected. A transaction must not use this list, because it has committed by the
-/// time that the result is examined.
+/// The conflicts of a function that returns `Result`, including the matching errors of a
+/// std::expected.
 template <class Result, class... ConflictErrors>
-using ZLockConflicts = decltype(detail::add_returned_conflicts<AnyOf<ConflictErrors...>>(
+using ConflictsWithResult = decltype(detail::add_returned_conflicts<AnyOf<ConflictErrors...>>(
     std::declval<std::decay_t<Result>*>()));
 
 template <class Conflict>

@@ -104,7 +104,7 @@ class ZLockRun {
  private:
   template <class Body>
   using ConflictsOf =
-      ZLockConflicts<std::invoke_result_t<Body&, const Lease&, bool>, ConflictErrors...>;
+      ConflictsWithResult<std::invoke_result_t<Body&, const Lease&, bool>, ConflictErrors...>;
 
   template <class Result, class Body, class CheckArguments>
   Result run_and_retry(Body& body, const CheckArguments& check_arguments) {
