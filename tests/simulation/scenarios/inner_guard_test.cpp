@@ -57,6 +57,44 @@ TEST_P(InnerGuard, WaitsForASuspendedHolder) {
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { write(client, 1ms); }), 30s, 32s));
 }
 
+TEST_P(InnerGuard, OutranksAWeakerGuardOfTheOuterCall) {
+  using enum mcl::RestartGuard;
+  const auto time_of_rlock = [&](mcl::RestartGuard guard) {
+    return sim::time_of(mcl::with_rlock(client, "key", [] {}, {.restart_guard = guard}));
+  };
+  for (const mcl::RestartGuard outer_guard : {off, pause}) {
+    lose_memory_after_use();
+    const auto outer = [&](const mcl::Lease& lease) {
+      EXPECT_LT(time_of_rlock(pause), 10ms);
+      EXPECT_TRUE(sim::is_within(time_of_rlock(known), 27s, 30s));
+      EXPECT_TRUE(lease.owns_lock());
+    };
+    mcl::with_zlock<Conflict>(client, "key", outer,
+                              {.timeout = GetParam() * 1ms, .restart_guard = outer_guard})();
+  }
+}
+
+TEST_P(InnerGuard, IsNotObservedTwice) {
+  const auto outer = [&] {
+    mcl::with_rlock(client, "key", [&] {
+      server.restart();
+      sim::sleep(3s);
+      EXPECT_LT(sim::time_of(mcl::with_rlock(client, "key", [] {})), 10ms);
+    })();
+  };
+  mcl::with_zlock<Conflict>(client, "key", outer, {.restart_guard = mcl::RestartGuard::pause})();
+}
+
+TEST_P(InnerGuard, KeepsAnOuterLeaseThatWasRestored) {
+  const auto outer = [&](const mcl::Lease& lease) {
+    server.restart();
+    sim::sleep(sim::between(1ms, 3s));
+    mcl::with_rlock(client, "key", [] {})();
+    EXPECT_TRUE(lease.owns_lock());
+  };
+  mcl::with_zlock<Conflict>(client, "key", outer, {.restart_guard = mcl::RestartGuard::pause})();
+}
+
 TEST_P(InnerGuard, DoesNotDeadlockWithARowThatTheOuterFunctionHolds) {
   lose_memory_after_use();
   std::mutex row;

@@ -242,7 +242,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_share_lease(
     return Reentry::none;
   }
 
-  if (needs_stricter_guard) enable_reclaim_after_restart(*single_lease);
+  if (needs_stricter_guard) adopt_restart_guard(*single_lease, spec());
   return Reentry::entered;
 }
 

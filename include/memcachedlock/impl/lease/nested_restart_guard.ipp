@@ -1,25 +1,39 @@
 #include "nested_restart_guard.hpp"
 
+#include <algorithm>
+#include <array>
+
 #include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// A client that waits for a stronger guard also satisfies each weaker one.
+int strength_of(RestartGuard guard) noexcept {
+  using enum RestartGuard;
+  constexpr std::array weakest_first{off, pause, known, strict};
+  return static_cast<int>(std::ranges::find(weakest_first, guard) - weakest_first.begin());
+}
+
+}  // namespace
+
 bool lacks_restart_guard(SingleLease& lease, const LockSpec& inner) noexcept {
   return lease.spec().type == LockType::zlock &&
-         lease.spec().cluster->coordination().effective_guard(inner.options.restart_guard) !=
-             RestartGuard::off &&
-         !lease.entries().first().held_entry.may_reclaim.load();
+         strength_of(lease.spec().cluster->coordination().effective_guard(
+             inner.options.restart_guard)) > strength_of(lease.observed_guard.load());
 }
 
 std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& inner) {
-  // This lease has had no RestartWatch so far, so a restart or flush may have erased its entry
-  // unnoticed. If the lease is only moments old, there is still time to reclaim it. For an older
-  // lease it may be too late, so verify that the server's metadata id, which changes with each
-  // restart or flush, is the same as at the acquire.
+  // A lease without a guard has had no RestartWatch so far, so a restart or flush may have erased
+  // its entry unnoticed. If the lease is only moments old, there is still time to reclaim it. For
+  // an older lease it may be too late, so verify that the server's metadata id, which changes with
+  // each restart or flush, is the same as at the acquire.
   constexpr std::chrono::milliseconds max_age_without_restart_check{300};
+  const bool is_watched = lease.observed_guard.load() != RestartGuard::off;
   const bool may_have_missed_restart =
-      Clock::now() - lease.renewal_policy().since() > max_age_without_restart_check;
+      !is_watched && Clock::now() - lease.renewal_policy().since() > max_age_without_restart_check;
 
   Admission admission{.is_admitted = true};
   lease.entries().for_each([&](RenewedEntry& renewed_entry) {
@@ -32,7 +46,8 @@ std::optional<Admission> admit_nested_lock(SingleLease& lease, const LockSpec& i
 
     admission = lease.spec().cluster->coordination().prepare(server, key, inner.options.timeout,
                                                              inner.options.restart_guard);
-    if (admission.is_admitted && !write_granted_marker(server, key.text(), admission))
+    if (admission.is_admitted && !is_watched &&
+        !write_granted_marker(server, key.text(), admission))
       lease.mark_lost();
   });
   return lease.was_lost() ? std::nullopt : std::optional(admission);
@@ -44,7 +59,10 @@ Admission restart_pause_of(SingleLease& lease) {
       lock->cluster->coordination().effective_guard(RestartGuard::pause), {}, Clock::now());
 }
 
-void enable_reclaim_after_restart(SingleLease& lease) noexcept {
+void adopt_restart_guard(SingleLease& lease, const LockSpec& inner) noexcept {
+  // If another thread of the owner stores a weaker guard later, the next lock only waits again.
+  lease.observed_guard.store(inner.options.restart_guard);
+
   // Set `may_reclaim` on the first entry even if the key has since moved to another server, because
   // entries that are added later copy the flag from the first.
   lease.entries().first().held_entry.may_reclaim.store(true);

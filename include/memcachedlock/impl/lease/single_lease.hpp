@@ -118,6 +118,9 @@ class SingleLease final : public KeyLease {
   void remove_now() noexcept override;
   void remove_async() noexcept override;
 
+  /// The strongest restart guard that the acquire or a nested lock has observed.
+  std::atomic<RestartGuard> observed_guard{spec().options.restart_guard};
+
  private:
   [[nodiscard]] std::shared_ptr<SingleLease> as_shared_ptr() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().held_entry; }
