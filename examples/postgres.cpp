@@ -71,7 +71,7 @@ int main() {
   const auto count_fenced = memcachedlock::with_lock(
       key_fn, [&](const memcachedlock::Lease& lease, const std::string& path) {
         pqxx::transaction<pqxx::repeatable_read> work(connection);
-        memcachedlock::fence(work, lease);  // throws LeaseLost if the token is stale
+        memcachedlock::fence(work, lease);  // throws FenceRejected if the token is stale
         const int hits = add_hit(work, path);
         work.commit();
         return hits;

@@ -6,8 +6,10 @@
 #include <compare>
 #include <cstdint>
 #include <string>
+#include <string_view>
 
 #include "memcachedlock/detail/formatter.hpp"
+#include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
 
@@ -21,8 +23,8 @@ namespace memcachedlock {
 /// Holders of a shared lock may have equal tokens, and the tokens of semaphore holders are
 /// unordered. To detect a stale reader, compare its token with the highest token of any writer.
 ///
-/// The token {0, 0} means that no lock was held. The technique is described in
-/// Kleppmann, "How to do distributed locking" (2016).
+/// The token {0, 0} belongs to a call that has failed open, which a store must accept. The
+/// technique is described in Kleppmann, "How to do distributed locking" (2016).
 struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t epoch = 0;     ///< Increases when the server is restarted or flushed.
   std::uint64_t sequence = 0;  ///< Increases with each holder within an epoch.
@@ -35,12 +37,20 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   /// (ClientOptions::best_effort), which cannot issue increasing tokens. It is lower than any real
   /// token, and fence() throws InvalidOption for it.
   [[nodiscard]] static constexpr FencingToken unsupported() noexcept { return {0, 2}; }
+  /// Returns the placeholder token of a lock object that is not held, or of a LockedWorker that is
+  /// not the leader. It is lower than any real token and converts to false, and fence() always
+  /// rejects it.
+  [[nodiscard]] static constexpr FencingToken not_held() noexcept { return {0, 3}; }
 
+  /// Returns the token that to_string() or the tool's `MEMCACHEDLOCK_TOKEN` has written as `text`.
+  /// @throws InvalidOption if `text` is anything else, even a token with surrounding whitespace.
+  [[nodiscard]] static FencingToken parse(std::string_view text);
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.
   [[nodiscard]] std::string to_string() const;
 
-  /// Returns whether a store must check the token, which is true for every token except {0, 0}.
-  explicit operator bool() const noexcept { return epoch != 0 || sequence != 0; }
+  /// Returns false for {0, 0} and not_held(). A store may skip its check only for {0, 0}, so it
+  /// must compare the token with `FencingToken{}` instead.
+  explicit operator bool() const noexcept { return *this != FencingToken{} && *this != not_held(); }
   /// Compares two tokens of the same key. The later holder's token is greater.
   friend auto operator<=>(const FencingToken&, const FencingToken&) = default;
 };

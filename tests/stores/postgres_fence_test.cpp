@@ -17,6 +17,7 @@
 #include "memcachedlock/testing.hpp"
 #include "stores/majority_subset.hpp"
 #include "support/local_postgres.hpp"
+#include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
 namespace postgres_fence_test {
@@ -232,6 +233,113 @@ TEST_F(FenceStatement, ExcludesConcurrentWritersOfBothKindsWithoutADeadlock) {
   for (unsigned seed = 1; seed <= 4; ++seed) threads.emplace_back(write_many, seed);
   threads.clear();
   EXPECT_GT(commits, 0);
+}
+
+TEST_F(FenceStatement, RejectsALockThatIsNotHeld) {
+  const mcl::LockSet set(client, {"a", "b"});
+  pqxx::work work(connection);
+  EXPECT_THROW(mcl::fence(work, set.lease()), mcl::FenceRejected);
+}
+
+class UnlockedFence : public FenceStatement {
+ protected:
+  UnlockedFence() {
+    for (mcl::testing::Server& stopped : stopped_servers) stopped.stop();
+  }
+
+  /// Returns the lease of a lock that has failed open.
+  template <class AnyLock, class Keys>
+  [[nodiscard]] mcl::Lease unlocked_lease(const Keys& keys, bool majority = false) const {
+    const mcl::MemcachedClient unreachable(stopped_servers[0].address() + ',' +
+                                           stopped_servers[1].address() + ',' +
+                                           stopped_servers[2].address());
+    AnyLock lock(unreachable, keys,
+                 {.on_unavailable = mcl::OnUnavailable::proceed, .majority = majority});
+    const std::lock_guard held(lock);
+    return lock.lease();
+  }
+
+  /// Returns whether a writer of `row` has to wait for a transaction that has called `fence`.
+  template <class Work = pqxx::work>
+  bool blocks(const std::string& row, const std::function<void(pqxx::transaction_base&)>& fence) {
+    Work work(connection);
+    fence(work);
+    pqxx::connection other_connection(database->address());
+    pqxx::work other(other_connection);
+    other.exec("SET LOCAL lock_timeout = '200ms'");
+    try {
+      mcl::fence(other, row, {~0ULL, 0});
+    } catch (const pqxx::sql_error& error) {
+      return error.sqlstate() == "55P03";  // lock_not_available
+    }
+    return false;
+  }
+
+  std::array<mcl::testing::Server, 3> stopped_servers;
+};
+
+TEST_F(UnlockedFence, LocksItsRowInEveryForm) {
+  const mcl::Lease one = unlocked_lease<mcl::Lock>("a");
+  const mcl::Lease set = unlocked_lease<mcl::LockSet>(std::vector<std::string>{"a", "b"});
+  for (int round = 0; round < 2; ++round) {  // The rows exist only in the second round.
+    EXPECT_TRUE(blocks("a", [&](auto& work) { mcl::fence(work, one); }));
+    EXPECT_TRUE(blocks("a", [&](auto& work) { mcl::fence(work, "a", one.fencing_token()); }));
+    EXPECT_TRUE(blocks("b", [&](auto& work) { mcl::fence(work, set); }));
+    EXPECT_TRUE(blocks("b", [&](auto& work) { mcl::fence(work, std::array{"b"}, set); }));
+    EXPECT_FALSE(blocks("a", [&](auto& work) { mcl::fence(work, std::array{"b"}, set); }));
+    EXPECT_EQ(outcome_of(connection, [&](auto& work) { mcl::fence(work, lease_of({"a", "b"})); }),
+              "");
+  }
+}
+
+TEST_F(UnlockedFence, LocksTheRowsOfAllReplicas) {
+  const mcl::Lease lease = unlocked_lease<mcl::Lock>("a", /*majority=*/true);
+  for (const std::string& row : mcl::detail::token_names("a"))
+    EXPECT_TRUE(blocks(row, [&](auto& work) { mcl::fence(work, lease); })) << row;
+}
+
+TEST_F(UnlockedFence, LocksTheRowsOfASetInOrder) {
+  // The row of the locked key "a" must be locked before the wait for "b" begins.
+  const mcl::Lease lease = lease_of({"a", "b"});
+  const Tokens tokens{{"a", lease.fencing_token("a")}, {"b", {}}};
+  pqxx::connection first_connection(database->address());
+  pqxx::work first(first_connection);
+  mcl::fence(first, "a", lease.fencing_token("a"));
+  const std::jthread second([&] {
+    pqxx::connection second_connection(database->address());
+    pqxx::work work(second_connection);
+    EXPECT_NO_THROW(table_in(work).fence_tokens(tokens, lease));
+  });
+  EXPECT_TRUE(eventually([&] {
+    return !pqxx::nontransaction(connection).exec("SELECT FROM pg_locks WHERE NOT granted").empty();
+  }));
+  EXPECT_NO_THROW(mcl::fence(first, "b", lease.fencing_token("b")));
+  first.abort();
+}
+
+TEST_F(UnlockedFence, ChangesNoToken) {
+  const auto fence_unlocked = [&] {
+    pqxx::work work(connection);
+    mcl::fence(work, unlocked_lease<mcl::Lock>("a"));
+    work.commit();
+  };
+  const mcl::Lease earlier = lease_of({"a"});
+  const mcl::Lease later = lease_of({"a"});
+  fence_unlocked();
+  EXPECT_EQ(outcome_of(connection, [&](auto& work) { mcl::fence(work, later); }), "");
+  const std::string rows = rows_of(connection, "public");
+  fence_unlocked();
+  EXPECT_EQ(rows_of(connection, "public"), rows);
+  EXPECT_NE(outcome_of(connection, [&](auto& work) { mcl::fence(work, earlier); }), "");
+}
+
+TEST_F(UnlockedFence, LocksNothingAboveReadCommittedOrIfItIsReadOnly) {
+  const auto fence = [](pqxx::transaction_base& work) {
+    mcl::fence(work, "a", mcl::FencingToken{});
+  };
+  EXPECT_FALSE(blocks<pqxx::transaction<pqxx::repeatable_read>>("a", fence));
+  EXPECT_FALSE(blocks<pqxx::transaction<pqxx::serializable>>("a", fence));
+  EXPECT_FALSE(blocks<pqxx::read_transaction>("a", fence));
 }
 
 }  // namespace

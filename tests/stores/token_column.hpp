@@ -24,6 +24,10 @@ inline std::string statement_of_manual(const std::string& start) {
 /// statement with a token, and returns whether it has changed the row.
 inline void check_token_column(const std::function<bool(const std::string& token)>& update) {
   struct Conflict {};
+  // The row has no token yet.
+  EXPECT_FALSE(update(memcachedlock::FencingToken::not_held().to_string()));
+  EXPECT_FALSE(update(memcachedlock::FencingToken::refused().to_string()));
+
   LocalServer server;
   const auto write = memcachedlock::with_zlock<Conflict>(
       patient_client(server.address()), "page", [&](const memcachedlock::Lease& lease) {

@@ -18,8 +18,8 @@ inline constexpr const char* missed_unlock_advice =
     "check whether an unlock() is missing, because every lock() needs one, even if owns_lock() is "
     "false";
 
-/// The queries that code running under a lock can make about the lease of one key (KeyLease) or of
-/// several keys (SetLease). Thread safe. No method sends a request.
+/// The queries that code running under a lock can make about the lease of one key (KeyLease), of
+/// several keys (SetLease) or of none (UnheldLease). Thread safe. No method sends a request.
 class LeaseView {
  public:
   virtual ~LeaseView() = default;
@@ -28,6 +28,10 @@ class LeaseView {
 
   /// Returns the configuration of the first key's lock. All keys have the same prefix and scope.
   [[nodiscard]] virtual const LockSpec& spec() const noexcept = 0;
+  /// See Lease::key_space().
+  [[nodiscard]] virtual std::string key_space() const {
+    return Key(spec().cluster->options().prefix, spec().options.scope, "*").item();
+  }
   [[nodiscard]] virtual bool is_held() const = 0;
   [[nodiscard]] virtual std::chrono::milliseconds remaining() const = 0;
   /// Returns the lease's single fencing token. Throws InvalidKey if there are several.
@@ -35,6 +39,9 @@ class LeaseView {
   /// Throws InvalidKey if `key` is not covered by the lease, or has several fencing tokens.
   [[nodiscard]] virtual FencingToken token_of(std::string_view key) const = 0;
   [[nodiscard]] virtual std::map<std::string, FencingToken> fencing_tokens() const = 0;
+  [[nodiscard]] virtual std::map<std::string, FencingToken> tokens_to_fence() const {
+    return fencing_tokens();
+  }
   /// Returns a token that is stopped when the lock is lost. Also starts a background task that
   /// stops the token shortly before the lease expires.
   [[nodiscard]] virtual std::stop_token lost() = 0;

@@ -59,8 +59,7 @@ class LockCore {
   [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadToken& thread) const;
 
   [[nodiscard]] bool owns_lock() const;
-  /// Returns the lease of the calling thread's hold. Returns null if the object is not held, and a
-  /// lease with the token FencingToken::refused() if only other threads hold it.
+  /// Returns the lease of the calling thread's hold. Without one, returns an UnheldLease.
   [[nodiscard]] std::shared_ptr<LeaseView> lease() const;
   /// Returns the first key together with its server: the server that has the lock if it is held,
   /// and otherwise the one that an acquire would contact.

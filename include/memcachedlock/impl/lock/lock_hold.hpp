@@ -82,9 +82,4 @@ struct LockHold {
   std::vector<std::string> lost_keys;
 };
 
-/// Returns a placeholder lease that reports the keys as not held, and `token` as the fencing token
-/// of each.
-[[nodiscard]] std::shared_ptr<LeaseView> make_unheld_lease(const LockKeys& keys,
-                                                           FencingToken token);
-
 }  // namespace memcachedlock::detail

@@ -362,7 +362,10 @@ LockedWorker::~LockedWorker() {
 }
 
 bool LockedWorker::is_leader() const { return state_->lease().owns_lock(); }
-FencingToken LockedWorker::fencing_token() const { return state_->lease().fencing_token(); }
+FencingToken LockedWorker::fencing_token() const {
+  const FencingToken token = state_->lease().fencing_token();
+  return token ? token : FencingToken::not_held();
+}
 WorkerStatus LockedWorker::status() const { return state_->status(); }
 void LockedWorker::step_down() { state_->step_down(); }
 

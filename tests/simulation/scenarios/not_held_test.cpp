@@ -1,0 +1,75 @@
+// What a caller learns about a lock that it has not acquired.
+#include <map>
+#include <mutex>
+#include <string>
+
+#include "scenario.hpp"
+
+namespace not_held_test {
+namespace {
+
+struct Conflict {};
+using Tokens = std::map<std::string, mcl::FencingToken>;
+constexpr auto not_held = mcl::FencingToken::not_held();
+
+class NotHeld : public testing::Test {
+ protected:
+  sim::Server server;
+  const mcl::MemcachedClient client{server.address()};
+};
+
+TEST_F(NotHeld, IsTheTokenOfAReleasedLock) {
+  mcl::Lock lock(client, "key");
+  EXPECT_EQ(lock.fencing_token(), not_held);
+  lock.lock();
+  const mcl::Lease earlier = lock.lease();
+  lock.unlock();
+  EXPECT_EQ(lock.fencing_token(), not_held);
+  EXPECT_EQ(lock.lease().fencing_tokens(), (Tokens{{"key", not_held}}));
+  EXPECT_EQ(lock.lease().key_space(), "");
+  EXPECT_FALSE(lock.lost().stop_possible());
+  EXPECT_TRUE(earlier.fencing_token());
+}
+
+TEST_F(NotHeld, IsTheTokenOfASetThatTimedOut) {
+  mcl::Lock holder(client, "b");
+  holder.lock();
+  mcl::LockSet set(client, {"a", "b"});
+  EXPECT_FALSE(set.try_lock_for(1s));
+  EXPECT_EQ(set.fencing_token("a"), not_held);
+  EXPECT_EQ(set.lease().fencing_tokens(), (Tokens{{"a", not_held}, {"b", not_held}}));
+}
+
+TEST_F(NotHeld, IsTheTokenOfAWorkerThatDoesNotLead) {
+  mcl::Lock holder(client, "leader");
+  holder.lock();
+  const mcl::LockedWorker worker(client, "leader", [](const std::stop_token& stop) {
+    sim::await([&] { return stop.stop_requested(); });
+  });
+  EXPECT_EQ(worker.fencing_token(), not_held);
+  holder.unlock();
+  sim::await([&] { return worker.is_leader(); });
+  EXPECT_TRUE(worker.fencing_token());
+}
+
+TEST_F(NotHeld, IsNotTheTokenOfACallThatFailsOpen) {
+  server.stop();
+  mcl::with_zlock<Conflict>(client, "key", [](const mcl::Lease& lease) {
+    EXPECT_EQ(lease.fencing_token(), mcl::FencingToken{});
+    EXPECT_EQ(lease.fencing_tokens(), Tokens{});
+    EXPECT_EQ(lease.key_space(), "");
+  })();
+}
+
+TEST_F(NotHeld, DuringTheRestartGuardIsAnErrorOnlyForTryCall) {
+  server.restart();
+  const auto job = mcl::with_lock(client, "key", [] {});
+  EXPECT_THROW((void)job.try_call(), mcl::RestartGuardTimeout);
+  mcl::Lock lock(client, "key");
+  EXPECT_FALSE(lock.try_lock());
+  const std::lock_guard held(lock);
+  EXPECT_FALSE(job.try_call());
+}
+
+}  // namespace
+}  // namespace not_held_test
