@@ -59,7 +59,18 @@ struct JobRunner {
     const auto key_fn = [] { return "jobs/feeds"; };
     const auto lease = std::min(ttl, 30s);
     const memcachedlock::LockOptions options{.timeout = lease, .max_hold = ttl};
-    return memcachedlock::with_lock(client, key_fn, job, options).try_call();
+    bool has_started = false;
+    const auto start_job = [&] {
+      has_started = true;
+      job();
+    };
+    try {
+      return memcachedlock::with_lock(client, key_fn, start_job, options).try_call();
+    } catch (const memcachedlock::RestartGuardTimeout& error) {
+      if (has_started) throw;
+      std::cerr << error.what() << '\n';  // memcached is new or has restarted, so poll again later
+      return false;
+    }
   }
 };
 

@@ -5,6 +5,7 @@
 #include <functional>
 #include <iostream>
 #include <memcachedlock/memcachedlock.hpp>
+#include <thread>
 
 using namespace std::chrono_literals;
 
@@ -18,8 +19,20 @@ memcachedlock::LockOptions job_options() { return {.at_least = 10min, .max_hold 
 bool run_once(const memcachedlock::MemcachedClient& client,
               const std::function<void(const memcachedlock::Lease&)>& job,
               const memcachedlock::LockOptions& options = job_options()) {
-  const auto key_fn = [] { return "reports"; };
-  return memcachedlock::with_lock(client, key_fn, job, options).try_call();
+  bool has_started = false;
+  const auto start_job = [&](const memcachedlock::Lease& lease) {
+    has_started = true;
+    job(lease);
+  };
+  const auto locked_job = memcachedlock::with_lock(client, "reports", start_job, options);
+  const auto give_up_at = std::chrono::steady_clock::now() + options.at_least / 10;
+  for (;; std::this_thread::sleep_for(1s)) {
+    try {
+      return locked_job.try_call();
+    } catch (const memcachedlock::RestartGuardTimeout&) {  // memcached is new or has restarted
+      if (has_started || std::chrono::steady_clock::now() >= give_up_at) throw;
+    }
+  }
 }
 
 int main() {

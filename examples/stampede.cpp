@@ -51,10 +51,21 @@ std::string cached_report(const memcachedlock::MemcachedClient& client, Cache& c
   memcachedlock::ZLock<NoConflict> lock(
       client, "rebuild/report",
       {.timeout = 3s, .renew = true, .max_wait = 20s, .max_hold = 10s, .max_pending = 64});
-  const std::lock_guard guard(lock);
-  if (auto report = cache.get("report")) return *report;  // rebuilt while we were waiting
+  std::unique_lock guard(lock, std::defer_lock);
+  const auto give_up_at = std::chrono::steady_clock::now() + 30s;
+  while (!guard.owns_lock()) {
+    try {
+      guard.lock();
+    } catch (const memcachedlock::Overloaded&) {  // 64 threads are already waiting
+      if (auto stale = cache.get("report/stale")) return *stale;
+      if (std::chrono::steady_clock::now() >= give_up_at) throw;
+      std::this_thread::sleep_for(100ms);
+    }
+    if (auto report = cache.get("report")) return *report;  // rebuilt while we were waiting
+  }
   std::string report = build();
   cache.set("report", report, 10min);
+  cache.set("report/stale", report, 24h);
   return report;
 }
 

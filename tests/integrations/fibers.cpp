@@ -38,7 +38,12 @@ int in_fibers() {
     balance = seen + 1;
   });
   const auto request = [&] {
-    while (!deposit.try_call()) boost::this_fiber::sleep_for(5ms);
+    for (;; boost::this_fiber::sleep_for(5ms)) {
+      try {
+        if (deposit.try_call()) return;
+      } catch (const memcachedlock::RestartGuardTimeout&) {  // The server is new.
+      }
+    }
   };
   std::vector<boost::fibers::fiber> fibers(deposits);
   for (auto& fiber : fibers) fiber = boost::fibers::fiber(request);

@@ -169,6 +169,29 @@ TEST_P(Stampede, RebuildsIfTheCacheIsDownToo) {
   EXPECT_EQ(rebuilds, 2);
 }
 
+TEST_P(Stampede, ServesEveryCallerOfABurst) {
+  constexpr int burst_size = 100;
+  std::atomic<int> served = 0;
+  const auto burst = [&](const Job& work) {
+    std::vector<std::jthread> threads(burst_size);
+    for (std::jthread& thread : threads) {
+      thread = std::jthread([&] {
+        EXPECT_NO_THROW(request(work));
+        ++served;
+      });
+    }
+  };
+  // Without a stale value, the callers beyond `max_pending` keep reading the cache.
+  burst([&] {
+    EXPECT_TRUE(eventually([&] { return cache_server.counted({"get_misses"}) > 3L * burst_size; }));
+  });
+  EXPECT_EQ(served.exchange(0), burst_size);
+
+  // With one, they return while the rebuild is still running.
+  EXPECT_EQ(cache_server.ask("delete report"), "DELETED\r\n");
+  burst([&] { EXPECT_TRUE(eventually([&] { return served >= burst_size - 64; })); });
+}
+
 INSTANTIATE_TEST_SUITE_P(BestEffort, Stampede, testing::Bool());
 
 class ReplaceAddLock : public BehindProxy {
@@ -228,6 +251,18 @@ TEST_F(ReplaceAddLock, BothLocksSurviveAProxyRestart) {
   EXPECT_FALSE(other_host.second_deploy(succeed));
 }
 
+TEST(ReplaceAddLockOnANewServer, SkipsTheJobUntilTheRestartGuardHasEnded) {
+  const LocalServer server;
+  const migration::JobRunner host{.client =
+                                      patient_client(server.address(), {.restart_window = 10min})};
+  EXPECT_FALSE(host.second_deploy(fail));
+}
+
+TEST_F(ReplaceAddLock, ReportsARestartGuardThatTheJobHasMet) {
+  const auto job = [] { throw memcachedlock::RestartGuardTimeout("another lock"); };
+  EXPECT_THROW((void)host.second_deploy(job), memcachedlock::RestartGuardTimeout);
+}
+
 // This recipe needs the default mode, which does not support proxies.
 class RunOnce : public testing::Test {
  protected:
@@ -260,6 +295,22 @@ TEST_F(RunOnce, HungJobLosesTheKey) {
   const HungJob hung(
       [&](const Job& job) { eventually([&] { return scheduled::run_once(host, ignoring_lease(job), options); }); });
   EXPECT_TRUE(eventually([&] { return scheduled::run_once(other_host, ignoring_lease(succeed)); }));
+}
+
+TEST_F(RunOnce, WaitsForTheRestartGuard) {
+  const auto new_host = patient_client(server.address(), {.restart_window = 5s});
+  EXPECT_TRUE(scheduled::run_once(new_host, ignoring_lease(succeed)));
+}
+
+TEST_F(RunOnce, FailsIfTheRestartGuardLastsTooLong) {
+  const auto new_host = patient_client(server.address(), {.restart_window = 10min});
+  EXPECT_THROW(scheduled::run_once(new_host, ignoring_lease(fail), {.at_least = 10s}),
+               memcachedlock::RestartGuardTimeout);
+}
+
+TEST_F(RunOnce, DoesNotRepeatAJobThatHasStarted) {
+  const auto job = [] { throw memcachedlock::RestartGuardTimeout("another lock"); };
+  EXPECT_THROW(scheduled::run_once(host, ignoring_lease(job)), memcachedlock::RestartGuardTimeout);
 }
 
 TEST_F(RunOnce, RunsNothingWhileTheServerIsDown) {

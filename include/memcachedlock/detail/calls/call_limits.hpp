@@ -66,14 +66,11 @@ struct CallLimits {
   [[nodiscard]] std::optional<std::chrono::nanoseconds> time_left() const {
     return skip_if_held ? std::chrono::nanoseconds(0) : time_to_deadline();
   }
-  /// Call this before throwing TimedOut. Throws the more specific RestartGuardTimeout if the lock
-  /// is unavailable because memcached has recently restarted. Does nothing for a try_call(), which
-  /// has not waited.
+  /// Call this before giving up. Throws RestartGuardTimeout if the lock is unavailable because
+  /// memcached has recently restarted, so that no caller mistakes that for another holder.
   template <class AnyLock>
   void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
-    if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
-      if (!skip_if_held) detail::throw_if_any_guarded(lock);
-    }
+    if constexpr (std::is_convertible_v<AnyLock&, LockRef>) detail::throw_if_any_guarded(lock);
   }
   /// Throws CallSkipped or TimedOut for a call that has used up time_left(). `key` is empty if the
   /// lock has no key, and `suffix` names its scope.
