@@ -20,8 +20,18 @@ struct Listing {
   int exit_status = status::success;
 };
 
+/// Like list_locks(), but finish_listings() waits for it.
+std::vector<LockStatus> list_server(const MemcachedClient& client, const ServerAddress& server,
+                                    milliseconds time_limit);
+
+/// Waits up to a second for the listings in flight, and blocks later ones forever. Call this before
+/// an early exit, because memcached 1.6.19 to 1.6.25 crashes if the client of a listing disconnects
+/// just before its end.
+void finish_listings();
+
 /// Returns the locks in `scope`, or in all scopes if it is empty. If a server cannot be listed,
-/// reports the error instead of throwing, because the locks of the others are still of use.
+/// reports the error instead of throwing, because the locks of the others are still of use. A
+/// signal terminates the process only after finish_listings().
 Listing list_all_servers(const MemcachedClient& client, const std::string& scope,
                          milliseconds time_limit);
 

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "cli/each_server.hpp"
+#include "cli/listing.hpp"
 #include "cli/show.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -19,7 +20,7 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
   ServerSample sample;
   sample.name = server.to_string();
   try {
-    sample.locks = list_locks(client, server, listing_timeout);
+    sample.locks = list_server(client, server, listing_timeout);
     sample.awaited_items = detail::read_awaited_items(client, server, sample.locks);
     sample.traffic = traffic(client, server);
     sample.guard_left = detail::read_restart_guard_left(client, server);

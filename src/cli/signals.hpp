@@ -32,6 +32,23 @@ void block_all_signals();
 /// Reads the next pending signal, if any, without blocking.
 ReceivedSignal read_signal(int signal_fd);
 
+/// While it exists, defers the signals that would terminate the process. This thread and those that
+/// it starts block them, as the library's threads always do.
+class DeferredSignals {
+ public:
+  DeferredSignals();
+  /// Lets a pending signal terminate the process.
+  ~DeferredSignals();
+  DeferredSignals(const DeferredSignals&) = delete;
+  DeferredSignals& operator=(const DeferredSignals&) = delete;
+
+  /// Removes a deferred signal and returns its number, or returns 0 if none is pending.
+  [[nodiscard]] int take() const;
+
+ private:
+  sigset_t signals_;
+};
+
 /// Suspends this process, as Ctrl-Z does, and returns true after it has been continued. Returns
 /// false immediately if the process group is orphaned, because no shell could continue it. SIGTSTP
 /// and SIGCONT must be blocked and have their default actions.

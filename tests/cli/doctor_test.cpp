@@ -345,8 +345,15 @@ std::string notes_for(const std::string& version, const std::string& setting,
 
 TEST(DoctorNotes, RecommendDisablingFlushes) {
   EXPECT_TRUE(contains(notes_for("1.6.18", "flush_enabled yes"), "throughput; start memcached with -F"));
-  EXPECT_EQ(notes_for("1.6.25", "flush_enabled no"), "");
-  EXPECT_EQ(notes_for("1.6.25", "flush_enabled yes", "--best-effort"), "");
+  EXPECT_EQ(notes_for("1.6.26", "flush_enabled no"), "");
+  EXPECT_EQ(notes_for("1.6.26", "flush_enabled yes", "--best-effort"), "");
+}
+
+TEST(DoctorNotes, RecommendUpgradingAServerThatAnInterruptedListingCanCrash) {
+  for (const char* const version : {"1.6.19", "1.6.25"})
+    EXPECT_TRUE(contains(notes_for(version, "flush_enabled no"), "upgrade it to 1.6.26"));
+  for (const char* const version : {"1.6.18", "1.6.26"})
+    EXPECT_EQ(notes_for(version, "flush_enabled no"), "");
 }
 
 TEST(DoctorNotes, RecommendUpgradingAProxyThatMisreadsBatches) {
