@@ -11,6 +11,7 @@
 #include "cli/commands.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/holder.hpp"
+#include "cli/reservations.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
 #include "memcachedlock/inspect.hpp"
@@ -122,12 +123,16 @@ bool confirm_break_of(const Holder& holder, const std::vector<LockStatus>& locks
 
 int break_lock(const CommonOptions& common, const std::string& key, bool skips_confirmation) {
   const MemcachedClient client = common.connect();
-  const auto lock = inspect(client, key, common.scope);
+  auto lock = inspect(client, key, common.scope);
+  Reservations reservations;
+  if (lock) reservations.read(client, {&*lock, 1});
   const bool is_confirmed =
       !lock || skips_confirmation ||
-      ask_to_confirm_break(format_details(*lock, client.options().best_effort, common.color) +
-                               (lock->reserved ? reservation_advice : kill_advice),
-                           "Break the lock?");
+      ask_to_confirm_break(
+          format_details_with(reservations, *lock, client.options().best_effort, common.color) +
+              (lock->reserved ? "" : kill_advice) +
+              (reservations.of(*lock).empty() ? "" : reservation_advice),
+          "Break the lock?");
   if (!is_confirmed) warn("canceled; the lock was not changed");
 
   const bool was_freed =

@@ -4,11 +4,13 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <nlohmann/json.hpp>
 #include <string>
 
 #include "cli/commands.hpp"
 #include "cli/exit_status.hpp"
+#include "cli/reservations.hpp"
 #include "cli/scope.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
@@ -21,11 +23,13 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   // wait for a datagram.
   options.notify = false;
   const MemcachedClient client = options.connect();
-  const auto lock = inspect(client, key, common.scope);
+  auto lock = inspect(client, key, common.scope);
+  Reservations reservations;
+  if (lock) reservations.read(client, {&*lock, 1});
   if (common.json) {
     print(fmt::format("{}\n", format_json(lock ? to_json(*lock) : nlohmann::json(nullptr))));
   } else if (lock) {
-    print(format_details(*lock, client.options().best_effort, common.color));
+    print(format_details_with(reservations, *lock, client.options().best_effort, common.color));
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
@@ -52,10 +56,18 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
 
 int list(const CommonOptions& common, const ListOptions& options) {
   const MemcachedClient client = common.connect();
-  const Listing listing =
-      options.holder ? list_locks_of(*options.holder, client, common.scope, options.time_limit)
-                     : list_all_servers(client, common.scope, options.time_limit);
-  const auto& [locks, exit_status] = listing;
+  Listing listing = options.holder
+                        ? list_locks_of(*options.holder, client, common.scope, options.time_limit)
+                        : list_all_servers(client, common.scope, options.time_limit);
+  Reservations reservations;
+  const auto read_reservations = [&] {
+    // If the first holder is running, the other holders cannot change the lock's state.
+    for (LockStatus& lock : listing.locks)
+      if (lock.reserved) reservations.read(client, {&lock, 1});
+  };
+  // With --holder, the state of a lock is already that of the holder.
+  if (!options.holder) report_errors_in(listing, read_reservations);
+  auto& [locks, exit_status] = listing;
   if (options.holder && locks.empty()) warn_of_no_locks(*options.holder, common.scope, listing);
 
   const Scope scope(client, common.scope);
@@ -72,6 +84,11 @@ int list(const CommonOptions& common, const ListOptions& options) {
   } else if (options.prints_only_keys) {
     print(key_lines);
   } else if (!locks.empty() || (exit_status == status::success && !options.holder)) {
+    // A row names only the first holder, so prefer one that is running.
+    for (LockStatus& lock : locks) {
+      std::ranges::stable_partition(
+          lock.holders, [&](const Participant& one) { return !reservations.contains(lock, one); });
+    }
     print(format_lock_table(options.holder ? with_holder_first(*options.holder, locks) : locks,
                             client.servers().size() > 1, common.color));
   }

@@ -20,6 +20,9 @@ struct Listing {
   int exit_status = status::success;
 };
 
+/// Calls `action`. If it throws, reports the error and raises the listing's exit status.
+void report_errors_in(Listing& listing, const std::function<void()>& action);
+
 /// Like list_locks(), but finish_listings() waits for it.
 std::vector<LockStatus> list_server(const MemcachedClient& client, const ServerAddress& server,
                                     milliseconds time_limit);
@@ -38,8 +41,11 @@ Listing list_all_servers(const MemcachedClient& client, const std::string& scope
 /// Like inspect(), for a lock from a listing. Returns nullopt if the lock is free.
 std::optional<LockStatus> inspect_again(const MemcachedClient& client, const LockStatus& listed);
 
-/// Calls `request` with the index of each lock, reports the first error, and raises the exit status
-/// accordingly. The calls run concurrently, so that the timeouts at a hung server do not add up.
+/// Calls `request` with each index below `count`, and then rethrows the first error. The calls run
+/// concurrently, so that the timeouts at a hung server do not add up.
+void for_each_index(std::size_t count, const std::function<void(std::size_t)>& request);
+
+/// Calls for_each_index() for the listing's locks, and reports an error with report_errors_in().
 void for_each_lock(Listing& listing, const std::function<void(std::size_t)>& request);
 
 }  // namespace memcachedlock::cli

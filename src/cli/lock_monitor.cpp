@@ -21,6 +21,7 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
   sample.name = server.to_string();
   try {
     sample.locks = list_server(client, server, listing_timeout);
+    sample.reservations.read(client, sample.locks);
     sample.awaited_items = detail::read_awaited_items(client, server, sample.locks);
     sample.traffic = traffic(client, server);
     sample.guard_left = detail::read_restart_guard_left(client, server);
@@ -79,16 +80,20 @@ void LockMonitor::record_history(const ServerSample& sample, Clock::time_point n
     if (is_new_lock) history.first_seen_update_index = update_count_;
     ++history.updates_while_held;
     // Release counts are comparable only while the lock has waiters. Without waiters, the record
-    // may have been deleted between two updates, which resets its release count.
-    const bool can_continue_measurement = history.last_seen_update_index == update_count_ - 1 &&
-                                          history.has_waiters && !lock.waiters.empty() &&
-                                          lock.releases >= history.releases;
+    // may have been deleted between two updates, which resets its release count. Overlapping
+    // holders each store the count that they saw at their acquisition plus one, which loses
+    // releases.
+    const bool has_exact_release_count =
+        !lock.waiters.empty() && lock.mode == Mode::exclusive && lock.slots == 1;
+    const bool can_continue_measurement =
+        history.last_seen_update_index == update_count_ - 1 && history.has_exact_release_count &&
+        has_exact_release_count && lock.releases >= history.releases;
     if (!can_continue_measurement) {
       history.measurement_start = now;
       history.release_count_at_start = lock.releases;
     }
     history.last_seen_update_index = update_count_;
-    history.has_waiters = !lock.waiters.empty();
+    history.has_exact_release_count = has_exact_release_count;
     history.releases = lock.releases;
   }
 }
@@ -121,12 +126,17 @@ std::optional<HandoverLatency> LockMonitor::handover_latency(const LockStatus& l
 
 std::vector<ChainedHolder> LockMonitor::visible_holders() const {
   std::vector<const LockStatus*> locks;
+  ReservingHolders reserving;
   detail::AwaitedItems awaited_items;
   for (const auto& [name, sample] : samples_) {
-    for (const LockStatus& lock : sample.locks) locks.push_back(&lock);
+    for (const LockStatus& lock : sample.locks) {
+      locks.push_back(&lock);
+      for (const Participant& holder : lock.holders)
+        if (sample.reservations.contains(lock, holder)) reserving.insert(&holder);
+    }
     awaited_items.insert(sample.awaited_items.begin(), sample.awaited_items.end());
   }
-  std::vector<ChainedHolder> rows = root_causes_first(locks, awaited_items);
+  std::vector<ChainedHolder> rows = root_causes_first(locks, reserving, awaited_items);
   std::erase_if(rows, [&](const ChainedHolder& row) { return !scope_.contains(*row.lock); });
   return rows;
 }

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "cli/options.hpp"
+#include "cli/reservations.hpp"
 #include "cli/scope.hpp"
 #include "cli/wait_chains.hpp"
 #include "memcachedlock/detail/restart_guard_left.hpp"
@@ -21,6 +22,7 @@ struct ServerSample {
   std::string name;
   std::string error;
   std::vector<LockStatus> locks;  // of all scopes, because a holder can wait for any of them
+  Reservations reservations;
   std::optional<Traffic> traffic;
   detail::AwaitedItems awaited_items;
   detail::RestartGuardLeft guard_left;
@@ -64,10 +66,10 @@ class LockMonitor {
     int first_seen_update_index = 0;
     int updates_while_held = 0;
     int last_seen_update_index = 0;
-    bool has_waiters = false;
+    bool has_exact_release_count = false;
     std::uint64_t releases = 0;
-    /// The time and the release count at the start of the current measurement. The lock has had
-    /// waiters at every update since then.
+    /// The time and the release count at the start of the current measurement. The count has been
+    /// exact at every update since then.
     Clock::time_point measurement_start;
     std::uint64_t release_count_at_start = 0;
     [[nodiscard]] std::int64_t measured_release_count() const {

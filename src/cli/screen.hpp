@@ -5,18 +5,48 @@
 #include <termios.h>
 #include <unistd.h>
 
+#include <cctype>
 #include <cstddef>
 #include <optional>
 #include <string>
+#include <utility>
 
 #include "cli/signals.hpp"
 #include "cli/streams.hpp"
 
 namespace memcachedlock::cli {
 
+/// Returns the size of the terminal, with 0 for a dimension that is unknown.
+inline winsize window_size() {
+  winsize size{};
+  ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
+  return size;
+}
+
 /// Returns the text with escape codes that make the terminal clip long lines instead of wrapping
 /// them. Only the terminal knows how wide their characters are.
-inline std::string clipped(const std::string& text) { return "\x1b[?7l" + text + "\x1b[?7h"; }
+///
+/// The terminal shows the last character of a clipped line in its last column, where a digit would
+/// falsify a number. A line that may be too wide therefore ends with '>'. Its size in bytes is an
+/// upper bound of its width.
+inline std::string clipped(const std::string& text) {
+  const std::size_t known_columns = window_size().ws_col;
+  const std::size_t columns = known_columns > 0 ? known_columns : 80;
+  std::string result = "\x1b[?7l";
+  std::size_t line_size = 0;
+  bool is_in_escape_code = false;
+  for (const char byte : text) {
+    if (byte == '\n') {
+      if (std::exchange(line_size, 0) > columns) result += '>';
+    } else if (byte == '\x1b' || is_in_escape_code) {
+      is_in_escape_code = std::isalpha(static_cast<unsigned char>(byte)) == 0;
+    } else {
+      ++line_size;
+    }
+    result += byte;
+  }
+  return result + "\x1b[?7h";
+}
 
 /// A full-screen view that puts the terminal in noncanonical mode, so that key presses arrive
 /// without Enter. The destructor restores the terminal. A background process draws nothing, because
@@ -46,9 +76,8 @@ class Screen {
   void show(const std::string& text) {
     if (!is_foreground()) return;
     if (!saved_terminal_settings_) enter_full_screen();
-    winsize size{};
-    const bool has_window_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
-    const std::size_t rows = has_window_size ? size.ws_row : 24;
+    const std::size_t known_rows = window_size().ws_row;
+    const std::size_t rows = known_rows > 0 ? known_rows : 24;
     std::string frame = "\x1b[H";
     std::size_t row = 0;
     for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {

@@ -17,17 +17,21 @@ namespace {
 
 using Chains = std::unordered_map<const LockStatus*, std::vector<ChainedHolder>>;
 
-std::chrono::milliseconds hold_time(const LockStatus& lock) {
-  return lock.held_for.value_or(std::chrono::milliseconds(0));
+/// Returns the hold time of the first running holder, or of the first one if all have finished.
+std::chrono::milliseconds hold_time(const LockStatus& lock, const ReservingHolders& reserving) {
+  const auto running = std::ranges::find_if(
+      lock.holders, [&](const Participant& holder) { return !reserving.contains(&holder); });
+  return (running != lock.holders.end() ? running->held_for : lock.held_for)
+      .value_or(std::chrono::milliseconds(0));
 }
 
-bool is_held_long(const LockStatus& lock) { return hold_time(lock) >= std::chrono::seconds(1); }
+bool is_long(std::chrono::milliseconds held_for) { return held_for >= std::chrono::seconds(1); }
 
 /// Waiters in the holder's own process are not in the queue, so an unusually long hold may be the
 /// only sign that they are stuck.
-bool needs_attention(const LockStatus& lock) {
-  const bool is_overdue = !lock.reserved && lock.usual_hold.count() != 0 && is_held_long(lock) &&
-                          hold_time(lock) > 10 * lock.usual_hold;
+bool needs_attention(const LockStatus& lock, std::chrono::milliseconds held_for) {
+  const bool is_overdue = !lock.reserved && lock.usual_hold.count() != 0 && is_long(held_for) &&
+                          held_for > 10 * lock.usual_hold;
   return is_overdue || !lock.waiters.empty();
 }
 
@@ -38,7 +42,7 @@ std::pair<std::string_view, int> thread_of(const Participant& participant) {
 /// A queue names only one thread per process, and none of the holder's own process. The other
 /// threads are in `awaited_items`, provided that they have waited long enough to publish their
 /// waits.
-Chains find_chains(std::span<const LockStatus* const> locks,
+Chains find_chains(std::span<const LockStatus* const> locks, const ReservingHolders& reserving,
                    const detail::AwaitedItems& awaited_items) {
   std::map<std::pair<std::string_view, int>, const LockStatus*> by_waiting_thread;
   std::unordered_map<std::string_view, const LockStatus*> by_item;
@@ -57,8 +61,8 @@ Chains find_chains(std::span<const LockStatus* const> locks,
   for (const LockStatus* const lock : locks) {
     std::vector<ChainedHolder>& holders = chains[lock];
     for (const Participant& holder : lock->holders) {
-      const bool is_reserved = lock->reserved && holders.empty();
-      holders.push_back({lock, &holder, is_reserved ? nullptr : awaited_by(holder)});
+      const bool is_reserved = reserving.contains(&holder);
+      holders.push_back({lock, &holder, is_reserved ? nullptr : awaited_by(holder), is_reserved});
     }
     std::ranges::stable_partition(holders, std::logical_not(), &ChainedHolder::waits_for);
   }
@@ -78,12 +82,14 @@ void move_to_rows(const LockStatus* lock, Chains& chains, std::vector<ChainedHol
 }  // namespace
 
 std::vector<ChainedHolder> root_causes_first(std::span<const LockStatus* const> locks,
+                                             const ReservingHolders& reserving,
                                              const detail::AwaitedItems& awaited_items) {
-  Chains chains = find_chains(locks, awaited_items);
+  Chains chains = find_chains(locks, reserving, awaited_items);
   std::vector<const LockStatus*> sorted(locks.begin(), locks.end());
   std::ranges::stable_sort(sorted, std::greater(), [&](const LockStatus* lock) {
-    const bool is_blocked = is_held_long(*lock) && chains.at(lock).back().waits_for != nullptr;
-    return std::tuple(is_blocked, needs_attention(*lock), hold_time(*lock));
+    const auto held_for = hold_time(*lock, reserving);
+    const bool is_blocked = is_long(held_for) && chains.at(lock).back().waits_for != nullptr;
+    return std::tuple(is_blocked, needs_attention(*lock, held_for), held_for);
   });
   std::vector<ChainedHolder> rows;
   for (const LockStatus* const lock : sorted) move_to_rows(lock, chains, rows);

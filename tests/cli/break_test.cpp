@@ -41,6 +41,42 @@ TEST_F(Terminal, BreakWarnsThatAReservedJobCanRunAgain) {
   shell.type("n\n");
 }
 
+TEST_F(Terminal, ASemaphoreIsReservedOnlyIfAllOfItsHoldersHaveFinished) {
+  const auto client = patient_client(server.address());
+  for (const std::string key : {"first", "second"}) {
+    mcl::Lock first(client, key, {.timeout = 1h, .slots = 2, .at_least = 1h, .note = "first"});
+    mcl::Lock second(client, key, {.timeout = 1h, .slots = 2, .at_least = 1h, .note = "second"});
+    first.lock();
+    second.lock();
+    const auto prompt = [&] {
+      const std::size_t before = shell.output().size();
+      shell.type("$P break " + key + "; echo sta''tus=$?\n");
+      EXPECT_TRUE(shell.says_after(before, "[y/N]"));
+      shell.type("n\n");
+      EXPECT_TRUE(shell.says_after(before, "status=1"));
+      return shell.output().substr(before);
+    };
+    EXPECT_FALSE(prompt().contains("eserv"));
+
+    (key == "first" ? first : second).unlock();
+    EXPECT_EQ(inspect(key)["state"], "held");
+    EXPECT_EQ(Json::parse(run({"list", "--json"}).output).at(0)["state"], "held");
+    const std::string table = run({"list"}).output;
+    EXPECT_FALSE(table.contains("(reserved)") || table.contains('"' + key + '"')) << table;
+    EXPECT_PRED_FORMAT2(testing::IsSubstring, "\nreserved   by ", run({"inspect", key}).output);
+    const std::string mixed = prompt();
+    EXPECT_TRUE(mixed.contains("Kill the holder") && mixed.contains("job run again")) << mixed;
+    EXPECT_PRED_FORMAT2(testing::IsSubstring, '"' + key + "\" (1 of 2 holders)", mixed);
+
+    (key == "first" ? second : first).unlock();
+    EXPECT_EQ(inspect(key)["state"], "reserved");
+    EXPECT_PRED_FORMAT2(testing::IsSubstring, "(reserved)", run({"list"}).output);
+    const std::string finished = prompt();
+    EXPECT_FALSE(finished.contains("Kill the holder") || finished.contains("holders)")) << finished;
+    EXPECT_EQ(run({"break", key, "--yes"}).status, 0);
+  }
+}
+
 TEST_F(Cli, BreakFreesJustThatHolder) {
   const auto client = patient_client(server.address());
   mcl::Lock lock(client, "job", {.timeout = 1h});
