@@ -8,6 +8,7 @@
 #include <ranges>
 #include <utility>
 
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock::cli {
@@ -123,15 +124,16 @@ std::string printable(std::string text) {
 std::string error_message(const std::exception& error) { return error_message(error.what()); }
 
 std::string error_message(std::string_view what) {
-  constexpr std::string_view message_prefix = "memcachedlock: ";
-  std::string line = printable(std::string(what));
-  if (line.starts_with(message_prefix)) line.erase(0, message_prefix.size());
+  return printable(std::string(detail::without_library_prefix(what)));
+}
+
+std::string with_cli_options(std::string text) {
   for (const auto& [option, replacement] : library_to_cli_options) {
-    for (auto pos = line.find(option); pos != std::string::npos; pos = line.find(option, pos)) {
-      line.replace(pos, option.size(), replacement);
+    for (auto pos = text.find(option); pos != std::string::npos; pos = text.find(option, pos)) {
+      text.replace(pos, option.size(), replacement);
     }
   }
-  return line;
+  return text;
 }
 
 std::string format_holder(const LockStatus& lock) {

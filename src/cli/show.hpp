@@ -28,10 +28,13 @@ std::string format_bytes(std::uint64_t bytes);
 /// arbitrary bytes, which a terminal would otherwise interpret as escape sequences.
 std::string printable(std::string text);
 
-/// Returns an error's message as a single line, without the "memcachedlock: " prefix. The names of
-/// library options are replaced with the corresponding command-line options.
+/// Returns an error's message as a single line, without the "memcachedlock: " prefix.
 std::string error_message(const std::exception& error);
 std::string error_message(std::string_view what);
+
+/// Replaces the names of library options with the corresponding command-line options. The library
+/// applies it to its own words before it inserts a key or any other user text (detail::reworded()).
+std::string with_cli_options(std::string text);
 
 /// Returns "host:pid" of the first holder, then the number of others, the owner's name, and the
 /// mode.

@@ -206,6 +206,23 @@ TEST_F(Cli, TheRestartGuardIsAnOutageWhateverTheConflictStatus) {
   }
 }
 
+TEST_F(Cli, ErrorsNameFlagsButQuoteUserTextUnchanged) {
+  const std::string text = "build memcachedlock: \"test\" LockOptions::slots";
+  const Ended slots = run({"run", text, "--slots=2", "-c",
+                           patient_program + " --servers " + server.address() + " run '" + text +
+                               "' --slots=3 --no-wait -- true"});
+  EXPECT_TRUE(contains(slots.errors, '"' + text + '"')) << slots.errors;
+  EXPECT_TRUE(contains(slots.errors, "set the same --slots")) << slots.errors;
+
+  const std::string path = "/nonexistent/ClientOptions::tls";
+  const Ended scope = run_at(path, {"run", "job", "--scope", text, "--no-wait", "--", "true"});
+  EXPECT_TRUE(contains(scope.errors, path + " is unavailable")) << scope.errors;
+  EXPECT_TRUE(contains(scope.errors, "(scope \"" + text + "\")")) << scope.errors;
+
+  const Ended file = run({"--tls", "--tls-ca", path, "run", "job", "--", "true"});
+  EXPECT_TRUE(contains(file.errors, '"' + path + '"')) << file.errors;
+}
+
 TEST_F(Cli, TheTimeoutOptionOfFlockIsAnErrorThatNamesBothMeanings) {
   for (const Words& words : {Words{"run", "job", "--timeout", "5", "--", "true"},
                              Words{"run", "--timeout", "5", "job", "--", "true"},

@@ -54,6 +54,8 @@ TEST(SkippedServer, DoesNotNestItsOwnErrors) {
   };
   EXPECT_EQ(error_after(error_after("timeout")),
             "memcachedlock: " + memcached.address() + " has not responded recently: timeout");
+  const std::string prefix = memcached.address() + " has not responded recently: ";
+  EXPECT_EQ(error_after('"' + prefix + '"'), "memcachedlock: " + prefix + '"' + prefix + '"');
 }
 
 // Fault: the idle connection still leads to the start before. Promise: the second try writes.

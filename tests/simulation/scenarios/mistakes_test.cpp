@@ -3,6 +3,7 @@
 #include <mutex>
 #include <utility>
 
+#include "event_loop.hpp"
 #include "scenario.hpp"
 #include "support/contains.hpp"
 #include "support/lock_once.hpp"
@@ -420,6 +421,100 @@ TEST_F(Mistakes, ErrorsAndWarningsNameTheScope) {
   for (sim::Server& server : servers) server.restart();
   sim::sleep(3s);
   EXPECT_TRUE(names_scope(message_of<mcl::RestartGuardTimeout>(call)));
+}
+
+constexpr std::string_view scope_text = R"x( (scope "payout"))x";
+
+testing::AssertionResult ends_with_one_scope(const std::string& text) {
+  const bool is_named_once =
+      text.ends_with(scope_text) && text.find(scope_text) == text.rfind(scope_text);
+  return testing::AssertionResult(is_named_once) << text;
+}
+
+TEST_F(Mistakes, ACancelledWaitNamesTheScope) {
+  for (const bool majority : {false, true}) {
+    const mcl::LockOptions options{.scope = "payout", .majority = majority};
+    mcl::Lock holder(plain, "key", options);
+    const std::lock_guard held(holder);
+    mcl::LockSet set(plain, {"a", "key"}, options);
+    std::stop_source stop;
+    stop.request_stop();
+    EXPECT_TRUE(
+        ends_with_one_scope(message_of<mcl::Cancelled>([&] { set.lock(stop.get_token()); })));
+    auto acquire = event_loop::acquire(set);
+    sim::sleep(100ms);
+    acquire.operation().cancel();
+    EXPECT_TRUE(ends_with_one_scope(message_of<mcl::Cancelled>([&] { acquire.get(); })));
+  }
+}
+
+TEST_F(Mistakes, AWaitThatIsCancelledAtExitNamesTheScope) {
+  mcl::Lock holder(plain, "key", {.scope = "payout"});
+  const std::lock_guard held(holder);
+  std::string message;
+  sim::Process([&] {
+    mcl::Lock lock(new_client(), "key", {.scope = "payout"});
+    mcl::detail::AsyncAcquire acquire(
+        lock, std::nullopt, [&](const std::exception_ptr& error, bool) {
+          message = message_of<mcl::Cancelled>([&] { std::rethrow_exception(error); });
+        });
+    acquire.start();
+    sim::sleep(100ms);
+    sim::this_process::exit();
+  }).join();
+  EXPECT_TRUE(ends_with_one_scope(message));
+}
+
+TEST_F(Mistakes, AnOutageNamesTheScope) {
+  for (const bool majority : {false, true}) {
+    const mcl::LockOptions options{.renew = false, .scope = "payout", .majority = majority};
+    const mcl::MemcachedClient its = new_client();
+    mcl::LockSet held(its, {"a", "b"}, options);
+    mcl::LockSet set(its, {"c", "d"}, options);
+    mcl::Lock lock(its, "e", options);
+    held.lock();
+    for (sim::Server& server : servers) server.stop();
+    for (const auto& call : std::initializer_list<std::function<void()>>{
+             [&] { lock.lock(); }, [&] { set.lock(); }, [&] { event_loop::acquire(lock).get(); },
+             [&] { (void)held.extend(); }, [&] { event_loop::extend(held).get(); }}) {
+      const std::string message = message_of<mcl::Unavailable>(call);
+      EXPECT_TRUE(ends_with_one_scope(message));
+      EXPECT_EQ(message.rfind("memcachedlock: "), 0U) << message;
+    }
+    held.unlock();
+    for (sim::Server& server : servers) server.start();
+    sim::sleep(1min);
+  }
+}
+
+TEST_F(Mistakes, AFailedExtensionOfANestedAcquireNamesTheScopeOnce) {
+  mcl::ZLock<Conflict> outer(plain, "key", {.timeout = 5s, .scope = "payout"});
+  mcl::RLock inner(plain, "key", {.timeout = 20s, .scope = "payout"});
+  const std::lock_guard held(outer);
+  // The first reentry checks for evictions, so the second one only has to extend the lease.
+  inner.lock();
+  inner.unlock();
+  sim::sleep(3s);
+  for (sim::Server& server : servers) server.stop();
+  EXPECT_TRUE(ends_with_one_scope(message_of<mcl::Unavailable>([&] { inner.lock(); })));
+}
+
+TEST_F(Mistakes, AServerErrorNamesTheScope) {
+  sim::Server evicting({.allows_evictions = true});
+  evicting.evict();
+  mcl::Lock lock(mcl::MemcachedClient(evicting.address()), "key", {.scope = "payout"});
+  EXPECT_TRUE(ends_with_one_scope(message_of<mcl::ServerError>([&] { lock.lock(); })));
+}
+
+TEST_F(Mistakes, AWorkersWarningNamesTheScopeOnce) {
+  sim::Server evicting({.allows_evictions = true});
+  evicting.evict();
+  const mcl::LockedWorker worker(mcl::MemcachedClient(evicting.address()), "key",
+                                 [](const std::stop_token&) {}, {.scope = "payout"});
+  sim::sleep(10s);
+  const std::string log = take_log();
+  EXPECT_TRUE(ends_with_one_scope(log.substr(0, log.find('\n'))));
+  EXPECT_EQ(log.rfind("memcachedlock: "), 0U) << log;
 }
 
 TEST_F(Mistakes, TheRecoveryOfAServerNamesNoScope) {

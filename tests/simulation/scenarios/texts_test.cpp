@@ -1,5 +1,9 @@
 // Different texts never name the same thing, whichever separators of our formats they have.
+#include <utility>
+
 #include "scenario.hpp"
+#include "support/contains.hpp"
+#include "support/message_of.hpp"
 
 namespace texts_test {
 namespace {
@@ -63,7 +67,7 @@ class Texts : public testing::Test {
     return enters;
   }
 
-  const sim::Server server;
+  sim::Server server;
   const mcl::MemcachedClient client{server.address()};
 };
 
@@ -99,6 +103,29 @@ TEST_F(Texts, NameDifferentKeysAndScopes) {
     EXPECT_TRUE(other_process_enters(scope.substr(1) + key, {.scope = scope.substr(0, 1)}) ||
                 scope.size() == 1);
   }
+}
+
+TEST_F(Texts, AreQuotedUnchangedInErrorsAndWarnings) {
+  const std::string text = "build memcachedlock: test";
+  const auto check = [&](const std::string& message) {
+    EXPECT_TRUE(contains(message, "(key \"" + text + "\") (scope \"" + text + "\")")) << message;
+    EXPECT_EQ(message.rfind("memcachedlock: ", message.find('"')), 0U) << message;
+  };
+  mcl::Lock lock(client, text, {.scope = text});
+  mcl::Lock fail_open(client, text, {.scope = text, .on_unavailable = mcl::OnUnavailable::proceed});
+  mcl::Lock patient(client, text, {.scope = text, .on_unavailable = mcl::OnUnavailable::retry});
+  server.stop();
+  check(message_of<mcl::Unavailable>([&] { lock.lock(); }));
+  check(message_of<mcl::Unavailable>([&] { (void)patient.try_lock_for(1s); }));
+  check(std::exchange(sim::standard_error(), {}));
+  const std::lock_guard unlocked(fail_open);
+  check(std::exchange(sim::standard_error(), {}));
+}
+
+TEST_F(Texts, OfAnErrorGetOnePrefix) {
+  const mcl::Error error("a memcachedlock: b");
+  EXPECT_STREQ(error.what(), "memcachedlock: a memcachedlock: b");
+  EXPECT_STREQ(mcl::Error(error.what()).what(), error.what());
 }
 
 TEST_F(Texts, NameDifferentPrefixes) {

@@ -10,6 +10,7 @@
 #include "limits.hpp"
 #include "memcachedlock/detail/messages/evictions.hpp"
 #include "memcachedlock/detail/messages/tool_command.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/error.hpp"
 #include "self_wait.hpp"
 
@@ -89,9 +90,9 @@ void throw_if_server_evicts(const LockSpec& spec, Server& server) {
   if (spec.accepts_evictions() || !server.clock_reader().has_evicted()) return;
   throw ServerError(
       fmt::format("{} has evicted items, so it could evict the lock \"{}\" and admit a second "
-                  "holder; {}, or accept that risk with "
-                  "ClientOptions::best_effort or MEMCACHEDLOCK_BEST_EFFORT=on",
-                  server.name(), spec.key.text(), eviction_advice),
+                  "holder; {}, or accept that risk with {} or MEMCACHEDLOCK_BEST_EFFORT=on",
+                  server.name(), spec.key.text(), eviction_advice,
+                  reworded("ClientOptions::best_effort")),
       spec.key.text(), server.name());
 }
 
@@ -145,7 +146,9 @@ void throw_overloaded(const RoutedLock& lock) {
 
 void throw_cancelled(const RoutedLock& lock) {
   const std::string& key = lock->key.text();
-  throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key, lock.server().name());
+  throw Cancelled(
+      fmt::format("waiting for \"{}\" was cancelled{}", key, scope_suffix(lock->options.scope)),
+      key, lock.server().name());
 }
 
 }  // namespace memcachedlock::detail

@@ -161,7 +161,7 @@ class KeyAcquire : public Operation {
   /// Warns, once per acquire, if a restart guard is delaying the lock.
   void warn_of_restart_guard();
   /// Warns that the acquire is waiting for memcached to recover (OnUnavailable::retry).
-  void warn_of_outage(const std::exception& error);
+  void warn_of_outage(std::string_view cause);
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }

@@ -356,8 +356,8 @@ void KeyAcquire::warn_of_restart_guard() {
                           : "");
 }
 
-void KeyAcquire::warn_of_outage(const std::exception& error) {
-  routed_lock().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
+void KeyAcquire::warn_of_outage(std::string_view cause) {
+  routed_lock().warn(WarningKind::outage, "waiting for memcached to recover: {}", cause);
 }
 
 void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {

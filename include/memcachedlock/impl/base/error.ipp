@@ -1,27 +1,15 @@
 #include "memcachedlock/error.hpp"
 
-#include <string_view>
+#include <string>
 #include <utility>
+
+#include "memcachedlock/detail/messages/wording.hpp"
 
 namespace memcachedlock {
 
-namespace {
-
-/// Prefixes the message with the library's name, and removes that prefix from any errors that the
-/// message quotes.
-std::string with_library_prefix(std::string what) {
-  constexpr std::string_view name = "memcachedlock: ";
-  for (auto position = what.find(name); position != std::string::npos;
-       position = what.find(name, position + 1)) {
-    if (position == 0 || what[position - 1] == ' ') what.erase(position, name.size());
-  }
-  return what.insert(0, name);
-}
-
-}  // namespace
-
 Error::Error(const std::string& what, std::string key, std::string server)
-    : std::runtime_error(with_library_prefix(what)),
+    : std::runtime_error(
+          std::string(detail::library_prefix).append(detail::without_library_prefix(what))),
       key_(std::move(key)),
       server_(std::move(server)) {}
 

@@ -97,6 +97,12 @@ template <class Kind>
 std::string key_suffix_for_message(std::string_view key);
 /// Returns the suffix that names the scope in an error or a warning, or "" if `scope` is empty.
 std::string scope_suffix(std::string_view scope);
+/// Appends the scope_suffix() to an Unavailable or a ServerError. These errors come from code that
+/// serves all scopes, so call this once, where the error leaves an acquire or an extension. Other
+/// errors are left unchanged.
+///
+/// REQUIRES: no other thread refers to `error` (see copy_current_error()).
+void add_scope_to_server_failure(Error& error, std::string_view scope);
 
 /// An error that one waiter got from a server, stored so that the waiters queued behind it can fail
 /// in the same way. Each of them throws its own exception, which names its own key.
@@ -106,7 +112,7 @@ struct SharedFailure {
   /// Whether the original message ended with ` (key "...")`. That suffix is stripped from `what`,
   /// so that each waiter can append its own key.
   bool had_key_suffix = false;
-  std::string what;
+  std::string what;  ///< The message without the library's prefix.
   std::string server;
   std::string ours = {};    ///< ServersDiffer::ours()
   std::string theirs = {};  ///< ServersDiffer::theirs()

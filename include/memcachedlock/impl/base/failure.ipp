@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "text.hpp"
 
 namespace memcachedlock::detail {
@@ -21,9 +22,15 @@ std::string scope_suffix(std::string_view scope) {
   return scope.empty() ? std::string() : fmt::format(" (scope \"{}\")", excerpt(scope));
 }
 
+void add_scope_to_server_failure(Error& error, std::string_view scope) {
+  if (!is_instance_of<Unavailable>(error) && !is_instance_of<ServerError>(error)) return;
+  // Assigning to the base class replaces only the message, so the exception keeps its type.
+  static_cast<std::runtime_error&>(error) = std::runtime_error(error.what() + scope_suffix(scope));
+}
+
 SharedFailure SharedFailure::of(const Error& error) {
   SharedFailure failure;
-  failure.what = error.what();
+  failure.what = without_library_prefix(error.what());
   failure.server = error.server();
   const std::string key_suffix = key_suffix_for_message(error.key());
   failure.had_key_suffix = !key_suffix.empty() && failure.what.ends_with(key_suffix);
@@ -81,8 +88,8 @@ SharedFailure lost_quorum(const std::set<std::string>& failed_servers, const Err
 
 std::string message_for(const std::string& key, const std::exception& error) {
   const auto* const library_error = dynamic_cast<const Error*>(&error);
-  return library_error != nullptr ? SharedFailure::of(*library_error).message_for(key)
-                                  : error.what();
+  if (library_error == nullptr) return error.what();
+  return std::string(library_prefix) + SharedFailure::of(*library_error).message_for(key);
 }
 
 }  // namespace memcachedlock::detail

@@ -18,6 +18,7 @@
 #include "../platform/pool_budget.hpp"
 #include "../platform/process.hpp"
 #include "cluster.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -32,15 +33,16 @@ constinit const MemcachedClient* default_client_override MCL_GUARDED_BY(detail::
 
 void validate_credentials(const ClientOptions& options) {
   if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
-    throw InvalidOption("ClientOptions::sasl_user requires Protocol::binary");
+    throw InvalidOption(detail::reworded("ClientOptions::sasl_user requires Protocol::binary"));
   }
   if (options.sasl_user.contains('\0') || options.sasl_password.contains('\0')) {
-    throw InvalidOption("ClientOptions::sasl_user and sasl_password must not contain a NUL byte");
+    throw InvalidOption(
+        detail::reworded("ClientOptions::sasl_user and sasl_password must not contain a NUL byte"));
   }
   if (!options.sasl_user.empty() && !detail::Connection::supports_sasl()) {
-    throw InvalidOption(
+    throw InvalidOption(detail::reworded(
         "ClientOptions::sasl_user is set, but libmemcached was built without SASL; use a build "
-        "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON");
+        "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON"));
   }
 }
 
@@ -48,9 +50,9 @@ ClientOptions validated_options(ClientOptions options) {
   const auto check_timeout = [](std::string_view name, std::chrono::milliseconds limit) {
     if (limit.count() <= 0 || limit > std::chrono::hours(1)) {
       throw InvalidOption(
-          fmt::format("ClientOptions::{} is {} ms; it must be more than 0 and at "
-                      "most an hour",
-                      name, limit.count()));
+          detail::reworded(fmt::format("ClientOptions::{} is {} ms; it must be more than 0 and at "
+                                       "most an hour",
+                                       name, limit.count())));
     }
   };
   check_timeout("connect_timeout", options.connect_timeout);
@@ -64,8 +66,8 @@ ClientOptions validated_options(ClientOptions options) {
 
   const auto is_allowed = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (options.prefix.size() > 64 || !std::ranges::all_of(options.prefix, is_allowed)) {
-    throw InvalidOption(
-        "ClientOptions::prefix must be printable ASCII without spaces and '^', at most 64 bytes");
+    throw InvalidOption(detail::reworded(
+        "ClientOptions::prefix must be printable ASCII without spaces and '^', at most 64 bytes"));
   }
   if (options.connections == 0) {
     throw InvalidOption("ClientOptions::connections is 0; it must be at least 1");
@@ -90,7 +92,8 @@ std::shared_ptr<detail::Cluster> make_cluster(std::string_view servers, ClientOp
   } catch (const InvalidServers& error) {
     const char* const variable = std::getenv("MEMCACHEDLOCK_SERVERS");
     if (variable == nullptr || servers != variable) throw;
-    throw InvalidServers(std::string("MEMCACHEDLOCK_SERVERS: ") + error.what());
+    throw InvalidServers(
+        fmt::format("MEMCACHEDLOCK_SERVERS: {}", detail::without_library_prefix(error.what())));
   }
 }
 

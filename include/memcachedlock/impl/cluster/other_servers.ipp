@@ -9,6 +9,7 @@
 
 #include "../base/parallel.hpp"
 #include "../server/metadata_store.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -128,10 +129,11 @@ void raise_longest_lease(MembershipTracker& membership_tracker, Server& target, 
   const auto throw_if_any_failed = [&](const std::vector<PeerResponse>& peer_responses) {
     for (const PeerResponse& peer : peer_responses) {
       if (!require_all_servers || peer.error.empty()) continue;
-      throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
-                                    "servers must record it once, but {} does not respond ({})",
-                                    lease.count(), peer.from->name(), peer.error),
-                        key.text(), peer.from->name());
+      throw Unavailable(
+          fmt::format("a lease of {} ms is longer than any earlier lease, so all "
+                      "servers must record it once, but {} does not respond ({})",
+                      lease.count(), peer.from->name(), without_library_prefix(peer.error)),
+          key.text(), peer.from->name());
     }
   };
   // Read all servers before writing to any, because clients assume that a lease recorded on one

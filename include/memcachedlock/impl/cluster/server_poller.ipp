@@ -9,6 +9,7 @@
 #include "../base/failure.hpp"
 #include "../server/metadata_store.hpp"
 #include "memcachedlock/detail/messages/evictions.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
 
@@ -104,9 +105,8 @@ class ServerPoll final : public Scheduler::Task {
  private:
   /// Polls the server, and returns why it cannot store a replica.
   std::optional<std::string> find_failure(Cluster& cluster, milliseconds limit) {
-    constexpr std::string_view prefix = "memcachedlock: ";
     if (const auto error = poll_now(cluster, server_, lease_, limit))
-      return error->substr(prefix.size());
+      return std::string(without_library_prefix(*error));
     if (server_.clock_reader().has_evicted())
       return server_.name() + " has evicted items; " + eviction_advice;
     return std::nullopt;

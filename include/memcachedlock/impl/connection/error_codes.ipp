@@ -7,21 +7,23 @@
 #include "../base/text.hpp"
 #include "../net/descriptor.hpp"
 #include "../net/probe.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
 
 Failure auth_failure(const ClientOptions& options) {
-  if (options.sasl_user.empty()) return {Failure::Kind::misconfigured, auth_required_message};
+  if (options.sasl_user.empty())
+    return {Failure::Kind::misconfigured, reworded(auth_required_message)};
   if (options.sasl_password.empty())
     return {Failure::Kind::auth_failed,
-            "rejected the credentials: ClientOptions::sasl_password is empty"};
-  return {
-      Failure::Kind::auth_failed,
-      "rejected the credentials: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
-          malformed_setting_hint("the user", options.sasl_user) +
-          malformed_setting_hint("the password", options.sasl_password)};
+            reworded("rejected the credentials: ClientOptions::sasl_password is empty")};
+  return {Failure::Kind::auth_failed,
+          reworded("rejected the credentials: check ClientOptions::sasl_user and "
+                   "ClientOptions::sasl_password") +
+              malformed_setting_hint("the user", options.sasl_user) +
+              malformed_setting_hint("the password", options.sasl_password)};
 }
 
 }  // namespace

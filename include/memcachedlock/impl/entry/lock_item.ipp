@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include "memcachedlock/detail/messages/wording.hpp"
+
 namespace memcachedlock::detail {
 
 std::optional<Record> parse_record(const std::optional<Item>& item, std::string_view removed_id) {
@@ -27,8 +29,8 @@ void throw_unreadable_item(const Key& key, const Server& server, std::string_vie
         key.text(), server.name());
   }
   throw UnreadableItem(fmt::format("the item \"{}\" on {} is not a lock: something else uses this "
-                                   "name; choose another key or another ClientOptions::prefix",
-                                   key.item(), server.name()),
+                                   "name; choose another key or another {}",
+                                   key.item(), server.name(), reworded("ClientOptions::prefix")),
                        key.text(), server.name());
 }
 

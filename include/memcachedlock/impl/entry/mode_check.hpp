@@ -8,6 +8,7 @@
 #include "../base/owner_and_note.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -62,16 +63,17 @@ inline bool would_wait_for_itself(const Record& record, const LockRequest& lock_
   if (record.entries.front().belongs_to_majority_lock() != lock_request.lock->options.majority) {
     throw SlotsDiffer(
         fmt::format("\"{}\" at {} is requested by a {}, but held by a {}; all users of a key must "
-                    "set the same LockOptions::majority",
+                    "set the same {}",
                     key, server, lock_request.lock->options.majority ? "MajorityLock" : "Lock",
-                    lock_request.lock->options.majority ? "Lock" : "MajorityLock"),
+                    lock_request.lock->options.majority ? "Lock" : "MajorityLock",
+                    reworded("LockOptions::majority")),
         slots_of(requested_capacity), slots_of(holder_capacity), key, server);
   }
-  throw SlotsDiffer(
-      fmt::format("\"{}\" at {} is held {}, but requested {}; all users of a key "
-                  "must set the same LockOptions::slots",
-                  key, server, mode_text(holder_capacity), mode_text(requested_capacity)),
-      slots_of(requested_capacity), slots_of(holder_capacity), key, server);
+  throw SlotsDiffer(fmt::format("\"{}\" at {} is held {}, but requested {}; all users of a key "
+                                "must set the same {}",
+                                key, server, mode_text(holder_capacity),
+                                mode_text(requested_capacity), reworded("LockOptions::slots")),
+                    slots_of(requested_capacity), slots_of(holder_capacity), key, server);
 }
 
 }  // namespace memcachedlock::detail

@@ -4,6 +4,7 @@
 #include <cassert>
 #include <exception>
 #include <set>
+#include <string_view>
 #include <utility>
 
 namespace memcachedlock::detail {
@@ -24,6 +25,13 @@ std::exception_ptr quorum_error(std::span<const RenewalCall> replicas,
   }
 } catch (const std::exception&) {
   return std::current_exception();
+}
+
+[[noreturn]] void rethrow_with_scope(const std::exception_ptr& cause, std::string_view scope) try {
+  std::rethrow_exception(cause);
+} catch (Error& error) {
+  add_scope_to_server_failure(error, scope);
+  throw;
 }
 
 bool has_renewed_quorum(const KeyLease& lease, std::span<const RenewalCall> replicas) {
@@ -95,6 +103,7 @@ std::optional<Clock::time_point> Extension::schedule_retry() {
 bool Extension::finish() {
   bool is_any_key_lost = false;
   std::exception_ptr first_error;
+  std::string_view scope;
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
     assert(replicas.size() <= (lease.spec().is_majority() ? max_replicas : 1));
     const auto failed_call = std::ranges::find_if(
@@ -115,15 +124,17 @@ bool Extension::finish() {
           lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
-      if (!first_error)
-        first_error = lease.spec().is_majority() ? quorum_error(replicas, failed_call->error)
-                                                 : failed_call->error;
+      if (first_error) return;
+      first_error = lease.spec().is_majority() ? quorum_error(replicas, failed_call->error)
+                                               : failed_call->error;
+      // An acquire adds the scope to its errors itself.
+      if (is_requested_by_application) scope = lease.spec().options.scope;
     } else if (is_requested_by_application) {
       lease.restart_max_hold();
       lease.notify(lease.routed_lock(), {.kind = EventKind::extended});
     }
   });
-  if (first_error && !is_any_key_lost) std::rethrow_exception(first_error);
+  if (first_error && !is_any_key_lost) rethrow_with_scope(first_error, scope);
   return !is_any_key_lost && has_lease_for_every_key_;
 }
 

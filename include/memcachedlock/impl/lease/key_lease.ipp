@@ -15,6 +15,7 @@
 
 #include "../base/text.hpp"
 #include "../waiting/local_queue.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -159,9 +160,8 @@ std::string KeyLease::loss_advice() const {
 
   const RenewalError error = renewal_error();
   if (!error) return outage_advice();
-  constexpr std::string_view prefix = "memcachedlock: ";
   return fmt::format("{}; the last renewal failed: {}", outage_advice(),
-                     error->substr(error->starts_with(prefix) ? prefix.size() : 0));
+                     without_library_prefix(*error));
 }
 
 const char* KeyLease::outage_advice() const {

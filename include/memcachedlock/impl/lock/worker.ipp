@@ -20,6 +20,7 @@
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/detail/interruptible_sleep.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/detail/thread_name.hpp"
 #include "memcachedlock/error.hpp"
@@ -177,7 +178,7 @@ class LockedWorker::State {
   void report_failure(std::string_view error) noexcept {
     if (!belongs_to_this_process()) return;
     detail::RoutedLock(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
-                                   spec_->key.text(), error);
+                                   spec_->key.text(), detail::without_library_prefix(error));
     record_failure_in_status(error);
   }
   void record_failure_in_status(std::string_view error) noexcept {
@@ -256,7 +257,8 @@ class LockedWorker::State {
     try {
       worker_function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
-      stop_reason = fmt::format("the worker function threw: {}", error.what());
+      stop_reason = fmt::format("the worker function threw: {}",
+                                detail::without_library_prefix(error.what()));
       was_cancelled_by_stop =
           leadership.stop.stop_requested() && detail::is_instance_of<Cancelled>(error);
     } catch (...) {

@@ -9,6 +9,7 @@
 #include "../base/failure.hpp"
 #include "../platform/clock.hpp"
 #include "environment.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "resolver.hpp"
 #include "socket.hpp"
 
@@ -159,8 +160,8 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
   if (target.address.is_unix_socket())
     return *needs_auth ? std::optional(ServiceProblem{auth_on_unix_socket_message}) : std::nullopt;
   const bool has_sasl_user = !options.sasl_user.empty();
-  if (*needs_auth && !has_sasl_user) return ServiceProblem{auth_required_message};
-  if (!*needs_auth && has_sasl_user) return transient_problem(auth_not_supported_message);
+  if (*needs_auth && !has_sasl_user) return ServiceProblem{reworded(auth_required_message)};
+  if (!*needs_auth && has_sasl_user) return transient_problem(reworded(auth_not_supported_message));
   return std::nullopt;
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text_protocol) throw;
@@ -170,12 +171,12 @@ std::optional<ServiceProblem> diagnose_for_binary_client(const ProbeTarget& targ
 /// Tries other protocols to identify a server that closed the connection in response to `version`.
 ServiceProblem diagnose_with_other_protocols(const ProbeTarget& target, bool was_reset) {
   if (const auto needs_auth = requires_auth(target)) {
-    if (!*needs_auth) return transient_problem(binary_only_message);
+    if (!*needs_auth) return transient_problem(reworded(binary_only_message));
     return transient_problem(fmt::format("it {}", target.address.is_unix_socket()
                                                       ? auth_on_unix_socket_message
-                                                      : auth_required_message));
+                                                      : reworded(auth_required_message)));
   }
-  if (speaks_tls(target)) return {tls_required_message};
+  if (speaks_tls(target)) return {reworded(tls_required_message)};
   if (!query(target, get_request).empty())
     return was_reset ? transient_problem(connection_reset_message) : possible_proxy_problem();
   return transient_problem(
@@ -188,7 +189,8 @@ std::optional<ServiceProblem> diagnose_closed_connection(const ProbeTarget& targ
                                                          const ClientOptions& options,
                                                          bool was_reset) {
   if (options.protocol == Protocol::binary)
-    return speaks_tls(target) ? std::optional(ServiceProblem{tls_required_message}) : std::nullopt;
+    return speaks_tls(target) ? std::optional(ServiceProblem{reworded(tls_required_message)})
+                              : std::nullopt;
 
   // Some proxies forward only commands with a key, which are all that best-effort mode needs.
   if (options.best_effort && !query(target, get_request).empty()) return std::nullopt;

@@ -12,6 +12,7 @@
 
 #include "../base/failure.hpp"
 #include "../base/text.hpp"
+#include "memcachedlock/detail/messages/wording.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "tls_context.hpp"
 
@@ -34,8 +35,9 @@ std::string certificate_advice(long verify_result, const std::string& name) {
     case X509_V_ERR_IP_ADDRESS_MISMATCH:
       return fmt::format(
           "it is not valid for the name \"{}\"; list the server under a name in its certificate's "
-          "subjectAltName, or set TlsOptions::server_name to such a name{}",
-          redacted_setting(name), malformed_setting_hint("that name", name));
+          "subjectAltName, or set {} to such a name{}",
+          redacted_setting(name), reworded("TlsOptions::server_name"),
+          malformed_setting_hint("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
     case X509_V_ERR_CERT_NOT_YET_VALID:
@@ -45,8 +47,9 @@ std::string certificate_advice(long verify_result, const std::string& name) {
     case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
     case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
     case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
-      return "its CA is unknown; set TlsOptions::ca_file to that CA's certificate, or add missing "
-             "intermediates to the server's ssl_chain_cert";
+      return reworded(
+          "its CA is unknown; set TlsOptions::ca_file to that CA's certificate, or add missing "
+          "intermediates to the server's ssl_chain_cert");
     case X509_V_ERR_INVALID_PURPOSE:
       return "issue it for servers (extendedKeyUsage=serverAuth)";
     default:
@@ -152,11 +155,9 @@ TlsSession::TlsSession(const TlsOptions& tls) : server_name_(tls.server_name) {
   if (name.empty() || name.front() == '.' ||
       X509_VERIFY_PARAM_set1_host(SSL_get0_param(ssl), name.c_str(), 0) != 1 ||
       SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
-    throw Failure(
-        Failure::Kind::misconfigured,
-        fmt::format(
-            "cannot be verified under the name \"{}\": set TlsOptions::server_name to another name",
-            redacted_setting(server_name_)));
+    throw Failure(Failure::Kind::misconfigured,
+                  fmt::format("cannot be verified under the name \"{}\": set {} to another name",
+                              redacted_setting(server_name_), reworded("TlsOptions::server_name")));
   }
 }
 
@@ -172,7 +173,7 @@ void TlsSession::throw_tls_failure() const {
   if (const char* const message_format =
           message_format_for_reason(ERR_GET_REASON(ERR_peek_error())))
     throw Failure(Failure::Kind::misconfigured,
-                  fmt::format(fmt::runtime(message_format), OpenSslScope::reason()));
+                  fmt::format(fmt::runtime(reworded(message_format)), OpenSslScope::reason()));
   throw Failure(Failure::Kind::disconnected,
                 fmt::format("TLS failed ({}); see memcached's log", OpenSslScope::reason()));
 }

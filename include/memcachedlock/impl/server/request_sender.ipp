@@ -250,7 +250,7 @@ void RequestSender::throw_if_skipped(std::string_view key) {
   std::string message = history_.breaker.cause()->message_for(std::string(key));
   // The cause can be an earlier error from this function, which ended a slow request.
   const std::string prefix = name_ + " has not responded recently: ";
-  if (history_.breaker.is_open_after_timeout() && !message.contains(prefix))
+  if (history_.breaker.is_open_after_timeout() && !message.starts_with(prefix))
     message.insert(0, prefix);
   throw Unavailable(message, std::string(key), name_);
 }

@@ -255,7 +255,9 @@ class RoutedLock {
 
     const ClientOptions& options = spec_->cluster->options();
     std::string text = fmt::format(format, std::forward<Args>(args)...);
-    if (kind != WarningKind::locks_back) text += scope_suffix(spec_->options.scope);
+    // A worker's warning ends with the error of its acquire, which has the suffix already.
+    const std::string suffix = scope_suffix(spec_->options.scope);
+    if (kind != WarningKind::locks_back && !text.ends_with(suffix)) text += suffix;
     if (!options.observer) return report_warning(kind, text);
 
     notify_warning(options, kind, text);
