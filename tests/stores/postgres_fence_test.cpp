@@ -243,18 +243,13 @@ TEST_F(FenceStatement, RejectsALockThatIsNotHeld) {
 
 class UnlockedFence : public FenceStatement {
  protected:
-  UnlockedFence() {
-    for (mcl::testing::Server& stopped : stopped_servers) stopped.stop();
-  }
+  UnlockedFence() { stopped_server.stop(); }
 
   /// Returns the lease of a lock that has failed open.
   template <class AnyLock, class Keys>
-  [[nodiscard]] mcl::Lease unlocked_lease(const Keys& keys, bool majority = false) const {
-    const mcl::MemcachedClient unreachable(stopped_servers[0].address() + ',' +
-                                           stopped_servers[1].address() + ',' +
-                                           stopped_servers[2].address());
-    AnyLock lock(unreachable, keys,
-                 {.on_unavailable = mcl::OnUnavailable::proceed, .majority = majority});
+  [[nodiscard]] mcl::Lease unlocked_lease(const Keys& keys) const {
+    AnyLock lock(mcl::MemcachedClient(stopped_server.address()), keys,
+                 {.on_unavailable = mcl::OnUnavailable::proceed});
     const std::lock_guard held(lock);
     return lock.lease();
   }
@@ -275,7 +270,7 @@ class UnlockedFence : public FenceStatement {
     return false;
   }
 
-  std::array<mcl::testing::Server, 3> stopped_servers;
+  mcl::testing::Server stopped_server;
 };
 
 TEST_F(UnlockedFence, LocksItsRowInEveryForm) {
@@ -292,10 +287,11 @@ TEST_F(UnlockedFence, LocksItsRowInEveryForm) {
   }
 }
 
-TEST_F(UnlockedFence, LocksTheRowsOfAllReplicas) {
-  const mcl::Lease lease = unlocked_lease<mcl::Lock>("a", /*majority=*/true);
-  for (const std::string& row : mcl::detail::token_names("a"))
-    EXPECT_TRUE(blocks(row, [&](auto& work) { mcl::fence(work, lease); })) << row;
+TEST_F(UnlockedFence, LocksNoRowOfAMissingReplica) {
+  const mcl::Lease lease = lease_of({"a"}, {.majority = true});
+  Tokens tokens = lease.fencing_tokens();
+  tokens.at("a") = {};
+  EXPECT_FALSE(blocks("a", [&](auto& work) { table_in(work).fence_tokens(tokens, lease); }));
 }
 
 TEST_F(UnlockedFence, LocksTheRowsOfASetInOrder) {

@@ -93,7 +93,8 @@ TEST_F(ExpectedConflict, DoesNotRepeatATransactionThatHasCommitted) {
   };
   using Transaction = mcl::LockedTransaction<Commits, Conflict>;
   int commits = 0;
-  const auto result = mcl::run_transaction<Transaction>(commits, [](Transaction& /*transaction*/) {
+  const auto result = mcl::run_transaction<Transaction>(commits, [](Transaction& transaction) {
+    transaction.commit();
     return std::expected<int, Conflict>(std::unexpect);
   });
   EXPECT_FALSE(result.has_value());

@@ -94,8 +94,12 @@ TEST_F(NewClient, LogsWhyATryHasFailed) {
     const sim::Process process([&] {
       const mcl::MemcachedClient client(server.address());
       sim::standard_error().clear();
-      EXPECT_FALSE(is_wrapper ? mcl::with_lock(client, "key", do_nothing).try_call()
-                              : mcl::Lock(client, "key").try_lock());
+      if (is_wrapper) {
+        EXPECT_THROW((void)mcl::with_lock(client, "key", do_nothing).try_call(),
+                     mcl::RestartGuardTimeout);
+      } else {
+        EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
+      }
       EXPECT_TRUE(contains(sim::standard_error(), "the restart guard delays \"key\""));
     });
   }

@@ -81,7 +81,7 @@ class VisibleGuard : public testing::Test {
     expect("with_lockable, no wait", mcl::with_lockable(the_lock, key, nothing, 0ms));
     expect("with_lockable, deadline",
            mcl::with_lockable(the_lock, key, nothing, 1s).with_deadline(soon()));
-    EXPECT_FALSE(unlimited.try_call());
+    expect("try_call", [&] { (void)unlimited.try_call(); });
   }
 
   std::array<sim::Server, 3> servers;
