@@ -62,11 +62,10 @@ int list(const CommonOptions& common, const ListOptions& options) {
   Reservations reservations;
   const auto read_reservations = [&] {
     // If the first holder is running, the other holders cannot change the lock's state.
-    for (LockStatus& lock : listing.locks)
-      if (lock.reserved) reservations.read(client, {&lock, 1});
+    reservations.read(client, listing.locks, &LockStatus::reserved);
   };
   // With --holder, the state of a lock is already that of the holder.
-  if (!options.holder) report_errors_in(listing, read_reservations);
+  if (!options.holder && !options.prints_only_keys) report_errors_in(listing, read_reservations);
   auto& [locks, exit_status] = listing;
   if (options.holder && locks.empty()) warn_of_no_locks(*options.holder, common.scope, listing);
 

@@ -12,10 +12,11 @@
 
 namespace memcachedlock::cli {
 
-void Reservations::read(const MemcachedClient& client, std::span<LockStatus> locks) {
+void Reservations::read(const MemcachedClient& client, std::span<LockStatus> locks,
+                        const std::function<bool(const LockStatus&)>& is_needed) {
   std::vector<LockStatus*> ambiguous_locks;
   for (LockStatus& lock : locks) {
-    if (lock.holders.size() > 1) ambiguous_locks.push_back(&lock);
+    if (lock.holders.size() > 1 && is_needed(lock)) ambiguous_locks.push_back(&lock);
   }
   std::mutex mutex;
   for_each_index(ambiguous_locks.size(), [&](std::size_t index) {

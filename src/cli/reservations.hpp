@@ -2,6 +2,7 @@
 // whereas the tool calls a lock reserved only if all of its holders have finished.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <span>
 #include <string>
@@ -16,7 +17,9 @@ class Reservations {
  public:
   /// Reads the locks that have several holders again, and corrects their `reserved`. If a request
   /// fails, throws after all others have finished, and the holders of that lock count as running.
-  void read(const MemcachedClient& client, std::span<LockStatus> locks);
+  void read(
+      const MemcachedClient& client, std::span<LockStatus> locks,
+      const std::function<bool(const LockStatus&)>& is_needed = [](auto&) { return true; });
 
   [[nodiscard]] bool contains(const LockStatus& lock, const Participant& holder) const;
   /// Returns the lock's holders that are reservations.
