@@ -329,6 +329,16 @@ TEST_F(UnlockedFence, ChangesNoToken) {
   EXPECT_NE(outcome_of(connection, [&](auto& work) { mcl::fence(work, earlier); }), "");
 }
 
+TEST_F(UnlockedFence, NeedsNoPrivilegeAndNoTable) {
+  for (const std::string privilege : {"SELECT", "INSERT", "UPDATE"}) {
+    pqxx::work work(connection);
+    work.exec("CREATE ROLE restricted; GRANT " + privilege +
+              " ON memcachedlock_fence TO restricted; SET LOCAL ROLE restricted");
+    EXPECT_NO_THROW(mcl::fence(work, "a", mcl::FencingToken{})) << privilege;
+    EXPECT_NO_THROW(mcl::fence(work, "a", mcl::FencingToken{}, {.schema = "missing"}));
+  }
+}
+
 TEST_F(UnlockedFence, LocksNothingAboveReadCommittedOrIfItIsReadOnly) {
   const auto fence = [](pqxx::transaction_base& work) {
     mcl::fence(work, "a", mcl::FencingToken{});
