@@ -48,7 +48,8 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
 
   /// Returns the code of the most derived of the classes in this header, so that one `catch` clause
   /// and a `switch` can tell all errors apart. A copy keeps the code of its original, so you can
-  /// also return errors in a `std::expected<T, Error>`.
+  /// also return errors in a `std::expected<T, Error>`. Such a copy is only an Error, so do not
+  /// cast it to the class that its code names.
   [[nodiscard]] virtual ErrorCode code() const noexcept { return code_or(ErrorCode::other); }
   /// Returns the affected key, shortened if it is long, or an empty string if there is none.
   [[nodiscard]] const std::string& key() const noexcept { return key_; }

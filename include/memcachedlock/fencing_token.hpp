@@ -43,7 +43,7 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   [[nodiscard]] static constexpr FencingToken not_held() noexcept { return {0, 3}; }
 
   /// Returns the token that to_string() or the tool's `MEMCACHEDLOCK_TOKEN` has written as `text`.
-  /// @throws InvalidOption if `text` is anything else, even a token with surrounding whitespace.
+  /// @throws InvalidOption if `text` has another format, or has surrounding whitespace.
   [[nodiscard]] static FencingToken parse(std::string_view text);
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.
   [[nodiscard]] std::string to_string() const;

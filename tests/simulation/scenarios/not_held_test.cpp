@@ -1,9 +1,12 @@
 // What a caller learns about a lock that it has not acquired.
+#include <array>
 #include <map>
 #include <mutex>
 #include <string>
+#include <vector>
 
 #include "scenario.hpp"
+#include "support/message_of.hpp"
 
 namespace not_held_test {
 namespace {
@@ -69,6 +72,34 @@ TEST_F(NotHeld, DuringTheRestartGuardIsAnErrorOnlyForTryCall) {
   EXPECT_FALSE(lock.try_lock());
   const std::lock_guard held(lock);
   EXPECT_FALSE(job.try_call());
+}
+
+TEST(TryCallOfASet, IsNotSkippedIfTheRestartGuardEndsDuringItsRollback) {
+  std::array<sim::Server, 3> servers;
+  for (const sim::Server& server : servers) server.host().lag = 50ms;
+  const mcl::MemcachedClient client(servers[0].address() + ',' + servers[1].address() + ',' +
+                                    servers[2].address());
+  const std::vector<std::string> keys{"a", "b", "c", "d", "e", "f", "g", "h"};
+  const auto job = mcl::with_lock(client, keys, [] {});
+  for (int restart = 0; restart < 12; ++restart) {
+    job();
+    servers.at(sim::below(servers.size())).restart();
+    for (bool has_run = false; !has_run; sim::sleep(sim::between(1ms, 200ms))) {
+      try {
+        ASSERT_TRUE(job.try_call());
+        has_run = true;
+      } catch (const mcl::RestartGuardTimeout&) {  // Poll again.
+      }
+    }
+  }
+}
+
+TEST(DifferentServerLists, AreReportedWithoutAScopeAfterTheirCommand) {
+  const std::array<sim::Server, 2> servers;
+  mcl::with_lock(mcl::MemcachedClient(servers[0].address()), "key", [] {})();
+  mcl::Lock lock(mcl::MemcachedClient(servers[0].address() + ',' + servers[1].address()), "key",
+                 {.scope = "payout"});
+  EXPECT_FALSE(message_of<mcl::ServersDiffer>([&] { lock.lock(); }).contains("payout"));
 }
 
 }  // namespace

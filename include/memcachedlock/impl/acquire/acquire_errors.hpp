@@ -13,6 +13,7 @@ namespace memcachedlock::detail {
 void throw_if_server_evicts(const LockSpec& spec, Server& server);
 /// Returns the error for a wait that is part of `cycle`, as DeadlockWatch describes it.
 [[nodiscard]] WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle);
+[[noreturn]] void throw_restart_guard_timeout(const RoutedLock& lock);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
 void throw_if_blocked_by_restart_guard(const RoutedLock& lock);
 /// Reports that the wait timeout has passed. Throws RestartGuardTimeout if the restart guard is

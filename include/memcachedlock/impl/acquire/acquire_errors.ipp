@@ -109,19 +109,20 @@ WouldDeadlock deadlock_error(const RoutedLock& lock, std::string_view cycle) {
   return error;
 }
 
-void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
-  const auto guarded = lock->is_majority() ? find_blocking_replica(*lock) : lock;
-  if (!guarded) return;
-  const auto remaining_ms = restart_guard_left(*guarded).count();
-  if (remaining_ms == 0) return;
-
-  const std::string& server = guarded->server().name();
+void throw_restart_guard_timeout(const RoutedLock& lock) {
+  const std::string& server = lock.server().name();
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
           "lock is granted until earlier leases have expired; the restart guard ends in {} ms{}",
-          lock->key.text(), server, remaining_ms, scope_suffix(lock->options.scope)),
+          lock->key.text(), server, restart_guard_left(lock).count(),
+          scope_suffix(lock->options.scope)),
       lock->key.text(), server);
+}
+
+void throw_if_blocked_by_restart_guard(const RoutedLock& lock) {
+  const auto guarded = lock->is_majority() ? find_blocking_replica(*lock) : lock;
+  if (guarded && restart_guard_left(*guarded).count() > 0) throw_restart_guard_timeout(*guarded);
 }
 
 void throw_timed_out(const RoutedLock& lock) {

@@ -96,6 +96,8 @@ class KeyAcquire : public Operation {
   [[nodiscard]] std::optional<Clock::time_point> blocked_until() const {
     return blocked_until_ > Clock::now() ? std::optional(blocked_until_) : std::nullopt;
   }
+  /// Returns whether the last attempt has set blocked_until(), even if that time has since passed.
+  [[nodiscard]] bool was_blocked() const noexcept { return blocked_until_ != Clock::time_point{}; }
   /// Returns the server that the next step contacts.
   [[nodiscard]] virtual Server& server() const = 0;
   /// Returns the lock that blocked the acquire, for use in the timeout error.

@@ -24,6 +24,8 @@ std::string scope_suffix(std::string_view scope) {
 
 void add_scope_to_server_failure(Error& error, std::string_view scope) {
   if (!is_instance_of<Unavailable>(error) && !is_instance_of<ServerError>(error)) return;
+  // Different server lists affect all scopes, and their message ends with a command to run.
+  if (is_instance_of<ServersDiffer>(error)) return;
   // Assigning to the base class replaces only the message, so the exception keeps its type.
   static_cast<std::runtime_error&>(error) = std::runtime_error(error.what() + scope_suffix(scope));
 }

@@ -128,7 +128,7 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
   // The last caller of delay_new_connections(), and the end of its delay.
   std::thread::id delayed_thread_ MCL_GUARDED_BY(mutex_);
   Clock::time_point delayed_until_ MCL_GUARDED_BY(mutex_){};
-  std::string pause_cause_ MCL_GUARDED_BY(mutex_);  // Empty if connections are only delayed.
+  std::string pause_cause_ MCL_GUARDED_BY(mutex_);
   // Declared last, so that the pool is listed only while its other members exist.
   const ExitRegistration exit_registration_{*this};
 };
