@@ -5,6 +5,7 @@
 #include <functional>
 #include <stdexcept>
 #include <string>
+#include <tuple>
 #include <utility>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -83,7 +84,7 @@ TEST_F(ReturnedError, MayFollowAnAbort) {
   EXPECT_FALSE(abort_and_return(error));
   EXPECT_FALSE(abort_and_return(conflict));
   EXPECT_EQ(log, "rrrr");
-  EXPECT_THROW((void)abort_and_return(7), std::logic_error);
+  EXPECT_THROW(std::ignore = abort_and_return(7), std::logic_error);
 }
 
 TEST_F(ReturnedError, IsNeverRetriedAfterACommit) {
@@ -97,7 +98,7 @@ TEST_F(ReturnedError, IsNeverRetriedAfterACommit) {
     work.commit();
     throw Failure{.is_conflict = true};
   };
-  EXPECT_THROW((void)run(commit_and_throw), Failure);
+  EXPECT_THROW(std::ignore = run(commit_and_throw), Failure);
   EXPECT_EQ(log, "ccc");
 }
 
