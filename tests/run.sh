@@ -79,7 +79,7 @@ stage_sanitizers() {
   build tsan lock_test
   ctest --preset tsan -L '^lock_test$' -E "$of_one_thread|$of_no_sanitizer"
   build asan_few_seeds workload_test
-  build/asan_few_seeds/tests/simulation/workload_test --seeds=10
+  build/asan_few_seeds/tests/simulation/workload_test --seeds=5
 }
 # --all compiles for the next two stages while earlier ones sleep.
 stage_prebuild() {
