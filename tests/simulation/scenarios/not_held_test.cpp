@@ -74,16 +74,13 @@ TEST_F(NotHeld, DuringTheRestartGuardIsAnErrorOnlyForTryCall) {
   EXPECT_FALSE(job.try_call());
 }
 
-TEST(TryCallOfASet, IsNotSkippedIfTheRestartGuardEndsDuringItsRollback) {
-  std::array<sim::Server, 3> servers;
-  for (const sim::Server& server : servers) server.host().lag = 50ms;
-  const mcl::MemcachedClient client(servers[0].address() + ',' + servers[1].address() + ',' +
-                                    servers[2].address());
-  const std::vector<std::string> keys{"a", "b", "c", "d", "e", "f", "g", "h"};
-  const auto job = mcl::with_lock(client, keys, [] {});
-  for (int restart = 0; restart < 12; ++restart) {
-    job();
-    servers.at(sim::below(servers.size())).restart();
+class TryCallAsTheGuardEnds : public testing::Test {
+ protected:
+  TryCallAsTheGuardEnds() {
+    for (const sim::Server& server : servers) server.host().lag = 50ms;
+  }
+
+  static void poll_until_it_runs(const auto& job) {
     for (bool has_run = false; !has_run; sim::sleep(sim::between(1ms, 200ms))) {
       try {
         ASSERT_TRUE(job.try_call());
@@ -91,6 +88,44 @@ TEST(TryCallOfASet, IsNotSkippedIfTheRestartGuardEndsDuringItsRollback) {
       } catch (const mcl::RestartGuardTimeout&) {  // Poll again.
       }
     }
+  }
+
+  std::array<sim::Server, 3> servers;
+  const mcl::MemcachedClient client{servers[0].address() + ',' + servers[1].address() + ',' +
+                                    servers[2].address()};
+};
+
+TEST_F(TryCallAsTheGuardEnds, DoesNotSkipAFreeSet) {
+  const std::vector<std::string> keys{"a", "b", "c", "d", "e", "f", "g", "h"};
+  const auto job = mcl::with_lock(client, keys, [] {});
+  for (int restart = 0; restart < 12; ++restart) {
+    job();
+    servers.at(sim::below(servers.size())).restart();
+    poll_until_it_runs(job);
+  }
+}
+
+TEST_F(TryCallAsTheGuardEnds, DoesNotSkipAFreeMajorityLock) {
+  const auto job = mcl::with_lock(client, "key", [] {}, {.majority = true});
+  for (int restart = 0; restart < 12; ++restart) {
+    job();
+    sim::sleep(40s);
+    const std::size_t survivor = sim::below(servers.size());
+    for (sim::Server& server : servers) {
+      if (&server != &servers.at(survivor)) server.restart();
+    }
+    poll_until_it_runs(job);
+  }
+}
+
+TEST_F(TryCallAsTheGuardEnds, SkipsAHeldMajorityLockBesideOneGuardedServer) {
+  mcl::Lock holder(client, "key", {.majority = true});
+  holder.lock();
+  for (sim::Server& server : servers) {
+    sim::sleep(40s);
+    server.restart();
+    sim::sleep(5s);
+    EXPECT_FALSE(mcl::with_lock(client, "key", [] {}, {.majority = true}).try_call());
   }
 }
 
