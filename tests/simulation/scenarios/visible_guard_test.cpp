@@ -81,7 +81,10 @@ class VisibleGuard : public testing::Test {
     expect("with_lockable, no wait", mcl::with_lockable(the_lock, key, nothing, 0ms));
     expect("with_lockable, deadline",
            mcl::with_lockable(the_lock, key, nothing, 1s).with_deadline(soon()));
-    expect("try_call", [&] { (void)unlimited.try_call(); });
+    if (blame_guard)
+      expect("try_call", [&] { (void)unlimited.try_call(); });
+    else
+      EXPECT_FALSE(unlimited.try_call());
   }
 
   std::array<sim::Server, 3> servers;
@@ -115,6 +118,25 @@ TEST_F(VisibleGuard, InTheTimeoutOfAMajority) {
     EXPECT_TRUE(sim::is_within(time_named_by(mcl::Lock(client, first, options)), 19s, 21s));
     sim::sleep(1min);
   }
+}
+
+TEST_F(VisibleGuard, InTryCallIfItEndsWhileTheLastServerReportsAHolder) {
+  const sim::Process holder([&] {
+    mcl::Lock lock(mcl::MemcachedClient(list), first, {.renew = true, .majority = true});
+    lock.lock();
+    sim::sleep(2min);
+    (void)lock.release();
+  });
+  sim::sleep(40s);
+  servers[0].restart();
+  servers[1].restart();
+  const auto job = mcl::with_lock(client, first, [] {}, {.majority = true});
+  const auto guard_left =
+      time_named_by(mcl::Lock(client, "free", {.max_wait = 5s, .majority = true}));
+  ASSERT_GT(guard_left, 20s);
+  servers[2].host().lag = 150ms;
+  sim::sleep(guard_left - 50ms);
+  EXPECT_TRUE(blames_guard([&] { (void)job.try_call(); }));
 }
 
 TEST_F(VisibleGuard, NotInATimeoutBehindAHolder) {
