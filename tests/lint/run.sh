@@ -15,7 +15,8 @@ must_be_found=tests/lint/unguarded_write.cpp
 # clang-tidy does not follow a link to the compiler, and would miss the configuration file that selects libstdc++.
 cmake --preset lint -DCMAKE_CXX_COMPILER="$(clang++-22 -print-prog-name=clang++)" >/dev/null
 tidy=(-quiet -config "{InheritParentConfig: true, WarningsAsErrors: '-*', Checks: '-bugprone-suspicious-include'}")
-# For the same reason the examples become one source, each in a namespace of its own.
+# For the same reason the examples become one source, each in a namespace of its own. There, main() is an ordinary
+# function, which would need a return statement.
 mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
 {
   grep -h '^#include' "${examples[@]}" | awk '!seen[$0]++'
@@ -30,7 +31,7 @@ fi
 # Also left out: files that only include a header.
 others='^(?!.*/build/lint/(examples/|tests/alone/))'
 {
-  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++23 -Iinclude -Iexamples{,/catalog,/handler} &&
+  clang-tidy-22 "${tidy[@]}" build/lint/examples.cpp -- -std=c++23 -Wno-return-type -Iinclude -Iexamples{,/catalog,/handler} &&
     run-clang-tidy-22 "${tidy[@]}" -p $database "$others"
 } 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log || { grep -E 'error|signal' $log; exit 1; }
 
