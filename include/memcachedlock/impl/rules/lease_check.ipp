@@ -1,35 +1,13 @@
-// The last check before a caller is told that it holds the lock: whether the record that was read
-// back protects the entry for its whole lease (PROTOCOL.md, "Rules of leases"). The check is a pure
-// function, so it reads no clock and sends no request.
-#pragma once
+#include "lease_check.hpp"
 
-#include <chrono>
-
-#include "entry_writer.hpp"
+#include <cassert>
 
 namespace memcachedlock::detail {
 
-struct LeaseInputs {
-  EntryWriter::LastWrite last_write = {};
-  std::chrono::milliseconds lease{0};
-  bool has_unacked_write = false;
-  /// LeaseCheck::is_unbounded of the previous response.
-  bool was_unbounded = false;
-};
-
-struct LeaseCheck {
-  /// The write that is needed before the holder may rely on its lease.
-  enum class Write { none, renew, rewrite };
-  Write write = Write::none;
-  /// Whether the record shows a write of ours that left the entry not bounded.
-  bool is_unbounded = false;
-};
-
-/// `entry` must be a holder in `record`.
-[[nodiscard]] inline LeaseCheck check_lease(const Record& record, const Entry& entry,
-                                            const LeaseInputs& inputs) {
+LeaseCheck check_lease(const Record& record, const Entry& entry, const LeaseInputs& inputs) {
+  assert(record.holds(entry.acquisition_id));
   using Write = LeaseCheck::Write;
-  const EntryWriter::LastWrite& last_write = inputs.last_write;
+  const LastWrite& last_write = inputs.last_write;
   const bool item_outlives_lease = record.item_outlives_entry(entry, last_write.did_set_item_ttl);
 
   // Our last write did not take effect, so write again. Normally we rewrite the record, which also
