@@ -61,8 +61,8 @@ TEST(Backoffs, InTheQueueKeepToTheirBounds) {
     for (int i = 0; i < 200; ++i) {
       const auto pause = backoff.after(queued(position), now);
       EXPECT_GT(pause, 0ms);
-      EXPECT_LE(pause, position == 0 ? Clock::duration(Backoff::max_pause_of_first_waiter)
-                                     : Clock::duration(Backoff::max_pause_in_queue));
+      EXPECT_LE(pause, position == 0 ? Clock::duration(max_pause_of_first_waiter)
+                                     : Clock::duration(max_pause_in_queue));
       now += pause;
     }
   }
@@ -75,8 +75,7 @@ TEST(Backoffs, NotifiableWaitersPollOnlyWhenOverdue) {
     Contention notified = queued(position);
     notified.can_be_notified = true;
     const auto turns = static_cast<int>(position + 1) * 10ms;
-    const Clock::duration most =
-        position == 0 ? Backoff::max_pause_of_first_waiter : Backoff::max_pause_in_queue;
+    const Clock::duration most = position == 0 ? max_pause_of_first_waiter : max_pause_in_queue;
     const auto first = backoff.after(notified, now);
     EXPECT_GE(first, std::min<Clock::duration>({2 * turns, most, 1s}));
     EXPECT_LE(first, std::min<Clock::duration>(most, 1s));

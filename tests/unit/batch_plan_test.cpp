@@ -1,5 +1,5 @@
 // Which requests of a set share the next batch.
-#include "lock/batch_plan.hpp"
+#include "rules/batch_plan.hpp"
 
 #include <gtest/gtest.h>
 
@@ -27,9 +27,8 @@ TEST(BatchPlan, TakesTheRequestsOfOneServer) {
                                 {"the first key of a try_lock()", "aaba", cannot_wait, {0}},
                                 {"its later keys", "-aba", cannot_wait, {1, 3}},
                                 {"its server that hangs", "aBaB", cannot_wait, {1, 3}}};
-  const memcachedlock::ClientOptions options;
-  detail::Server a({"127.0.0.1", 1}, options);
-  detail::Server b({"127.0.0.1", 2}, options);
+  const char a = 'a';
+  const char b = 'b';
   for (const Case& one : cases) {
     std::vector<detail::UnsentRequest> requests;
     for (std::size_t index = 0; index < one.servers.size(); ++index) {

@@ -1,5 +1,5 @@
 // Which entries of a record have expired, why, and when a waiter must poll next.
-#include "entry/expiry_decision.hpp"
+#include "rules/expiry_decision.hpp"
 
 #include <gtest/gtest.h>
 

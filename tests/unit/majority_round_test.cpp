@@ -1,5 +1,5 @@
 // Every course that a round of a majority acquire can take.
-#include "majority/majority_round.hpp"
+#include "rules/majority_round.hpp"
 
 #include <gtest/gtest.h>
 

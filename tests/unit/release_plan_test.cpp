@@ -1,5 +1,5 @@
 // The stage in which each key of a set is released.
-#include "lease/release_plan.hpp"
+#include "rules/release_plan.hpp"
 
 #include <gtest/gtest.h>
 

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "../rules/quorum.hpp"
 #include "../server/server.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/servers.hpp"
@@ -17,8 +18,6 @@ struct memcached_st;
 
 namespace memcachedlock::detail {
 
-/// The number of servers that store a majority lock (LockOptions::majority).
-constexpr std::size_t max_replicas = 3;
 using ReplicaServers = std::array<Server*, max_replicas>;
 
 /// A server list with its consistent hash ring. Immutable and thread safe. `servers` must be in the

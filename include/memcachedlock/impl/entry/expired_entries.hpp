@@ -1,5 +1,5 @@
-// Gathers the inputs of decide_expiry() (expiry_decision.hpp), and builds the writes that remove
-// the expired entries.
+// Gathers the inputs of decide_expiry() (rules/expiry_decision.hpp), and builds the writes that
+// remove the expired entries.
 #pragma once
 
 #include <cstdint>
@@ -8,9 +8,9 @@
 #include <vector>
 
 #include "../platform/clock.hpp"
+#include "../rules/expiry_decision.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
-#include "expiry_decision.hpp"
 
 namespace memcachedlock::detail {
 

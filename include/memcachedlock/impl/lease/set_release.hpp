@@ -1,4 +1,4 @@
-// Carries out the plan (release_plan.hpp) for releasing the keys of a set at one server.
+// Carries out the plan (rules/release_plan.hpp) for releasing the keys of a set at one server.
 #pragma once
 
 #include <span>

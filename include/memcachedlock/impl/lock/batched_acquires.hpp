@@ -9,7 +9,7 @@
 #include "../acquire/single_acquire.hpp"
 #include "../base/small_array.hpp"
 #include "../majority/majority_acquire.hpp"
-#include "batch_plan.hpp"
+#include "../rules/batch_plan.hpp"
 #include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
@@ -54,6 +54,10 @@ class BatchedAcquires {
   Server* release_prefetched(std::size_t index, Server& target_server) noexcept;
 
  private:
+  struct Request : UnsentRequest {
+    SingleAcquire* acquire;
+  };
+
   struct KeyState {
     // A defaulted constructor would zero-fill the 2 KB variant for every key.
     KeyState() noexcept {}  // NOLINT(*-use-equals-default)
@@ -65,8 +69,8 @@ class BatchedAcquires {
   [[nodiscard]] bool must_acquire_alone(std::size_t index) const;
   [[nodiscard]] std::size_t take_window(std::size_t index) noexcept;
   void begin_one(std::size_t index);
-  [[nodiscard]] std::vector<UnsentRequest> unsent_requests(std::size_t index);
-  [[nodiscard]] bool send(const std::vector<UnsentRequest>& batch);
+  [[nodiscard]] std::vector<Request> unsent_requests(std::size_t index);
+  [[nodiscard]] bool send(const std::vector<Request>& batch);
   void end_from(std::size_t index, Server& first_server) noexcept;
 
   const LockKeys& keys_;

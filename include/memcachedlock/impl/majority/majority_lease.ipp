@@ -41,8 +41,7 @@ Clock::time_point quorum_valid_until(const Replicas& replicas) {
   std::ranges::transform(replicas, expiry_times.begin(), [](const auto& replica) {
     return is_replica_held(replica) ? replica->valid_until() : Clock::time_point{};
   });
-  std::ranges::sort(expiry_times);
-  return expiry_times[max_replicas / 2];
+  return end_of_quorum(expiry_times);
 }
 
 }  // namespace

@@ -72,7 +72,7 @@ struct LockSpec {
   /// Returns the number of servers at which a client must acquire the key in order to hold the
   /// lock.
   [[nodiscard]] std::size_t quorum_size() const noexcept {
-    return is_majority() ? max_replicas / 2 + 1 : 1;
+    return is_majority() ? replicas_in_quorum : 1;
   }
   /// Returns the configuration for acquiring a majority lock at one of its three servers. Automatic
   /// renewal is off, so that a client that holds the key at one server while it waits at the next

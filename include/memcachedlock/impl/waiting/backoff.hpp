@@ -7,6 +7,7 @@
 #include <string>
 
 #include "../platform/clock.hpp"
+#include "../rules/waiter_timing.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/options.hpp"
 
@@ -35,19 +36,13 @@ struct Contention {
 ///   after four times its expected wait, and then backs off exponentially.
 /// - Without notifications, the first waiter polls eight times per typical hold. The others pause
 ///   for half a hold per waiter ahead of them.
-/// - If the holder takes longer than usual, all pauses grow, up to the limits below. Without
-///   notifications, LockOptions::interval also caps the first waiter's pauses.
+/// - If the holder takes longer than usual, all pauses grow, up to `max_pause_in_queue`.
+///   Without notifications, LockOptions::interval also caps the first waiter's pauses.
 class Backoff {
  public:
   explicit Backoff(const LockOptions& options) : max_poll_interval_(options.interval) {}
   /// Returns how long to pause after a poll that observed `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
-
-  /// The maximum pauses for the first waiter in the queue in memcached and for those behind it.
-  /// Waiters must poll often enough to notice in time that they got the lock, or that a holder or
-  /// waiter ahead of them has expired.
-  static constexpr std::chrono::milliseconds max_pause_of_first_waiter{250};
-  static constexpr std::chrono::milliseconds max_pause_in_queue{500};
 
  private:
   using Time = Clock::time_point;

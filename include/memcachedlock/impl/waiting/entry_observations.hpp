@@ -19,11 +19,6 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how long a waiter may take to confirm that it got the lock before others consider it
-/// dead. The same timeout applies to the waiters behind it, so it has a lower bound that leaves
-/// them enough time to update their entries and show that they are alive.
-[[nodiscard]] std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry);
-
 /// Records the holders and waiters in `record`, which was read just before `now`. Returns, for each
 /// of them, the time since which it has been seen with the same update counter (Entry::count) and
 /// in the same role (holder or waiter). Waiters are tracked only while some holder has not yet

@@ -7,7 +7,7 @@
 
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
-#include "../spec/lifetimes.hpp"
+#include "../rules/waiter_timing.hpp"
 
 namespace memcachedlock::detail {
 
@@ -58,10 +58,6 @@ struct EntryObservations {
 };
 
 }  // namespace
-
-std::chrono::milliseconds grant_confirmation_timeout(const Entry& entry) {
-  return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
-}
 
 std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& record,
                                                Clock::time_point now) {

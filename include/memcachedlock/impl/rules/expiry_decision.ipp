@@ -1,10 +1,9 @@
 #include "expiry_decision.hpp"
 
 #include <algorithm>
+#include <cassert>
 
-#include "../spec/lifetimes.hpp"
-#include "../waiting/backoff.hpp"
-#include "../waiting/entry_observations.hpp"
+#include "waiter_timing.hpp"
 
 namespace memcachedlock::detail {
 
@@ -28,7 +27,7 @@ Clock::duration drift_allowance(Clock::duration lease) { return lease / 100 + mi
 /// and one to write to its own entry. The interval is therefore at most a third of the confirmation
 /// grace.
 milliseconds max_poll_interval_behind(const Entry& entry) {
-  return std::min(grant_confirmation_timeout(entry) / 3, Backoff::max_pause_of_first_waiter);
+  return std::min(grant_confirmation_timeout(entry) / 3, max_pause_of_first_waiter);
 }
 
 std::span<const Entry> entries_before(const Record& record, std::string_view acquisition_id) {
@@ -59,7 +58,7 @@ void plan_next_poll(const Record& record, const ExpiryInputs& inputs, ExpiryDeci
   for (std::size_t i = 0; i < holders; ++i) {
     const Entry& holder = record.entries[i];
     const auto expires_at = watched_expiry(holder, inputs.unchanged_since[i]);
-    poll_by(inputs.now < expires_at ? expires_at : inputs.now + Backoff::max_pause_in_queue);
+    poll_by(inputs.now < expires_at ? expires_at : inputs.now + max_pause_in_queue);
     if (holder.confirmed) continue;
 
     const auto confirmation_overdue_at =
@@ -155,6 +154,8 @@ void find_by_server_clock(const Record& record, const ExpiryInputs& inputs,
 }  // namespace
 
 ExpiryDecision decide_expiry(const Record& record, const ExpiryInputs& inputs) {
+  assert(inputs.unchanged_since.size() == record.entries.size());
+  assert(!inputs.is_first_entry_released || !record.entries.empty());
   ExpiryDecision decision;
   decision.deferring_since = inputs.deferring_since;
   if (inputs.is_first_entry_released) {

@@ -3,9 +3,10 @@
 
 #include <algorithm>
 #include <cassert>
+#include <cstddef>
 #include <span>
 
-#include "single_lease.hpp"
+#include "../wire/record_write.hpp"
 
 namespace memcachedlock::detail {
 
@@ -21,7 +22,7 @@ struct PlannedRelease {
   KeyUse use;
   bool reads_first = false;  ///< see BatchedRelease::reads_first
   ReleaseStage stage = ReleaseStage::batch;
-  ReleaseCall* call = nullptr;  ///< identifies the key to the caller
+  std::size_t index = 0;  ///< identifies the key to the caller
 
   [[nodiscard]] bool is_contended() const { return use >= KeyUse::has_other_client; }
 };

@@ -1,6 +1,5 @@
 // The rules by which an acquire obtains two of the three replicas of a majority lock (PROTOCOL.md,
-// "Rules of majorities"). Nothing here reads a clock or sends a request. MajorityAcquire carries
-// out the decisions.
+// "Rules of majorities"). MajorityAcquire carries out the decisions.
 //
 // A replica's *rank* is its index, from 0 to 2, and all clients try the replicas in that order.
 #pragma once
@@ -11,7 +10,7 @@
 #include <optional>
 #include <utility>
 
-#include "../cluster/routing.hpp"
+#include "quorum.hpp"
 
 namespace memcachedlock::detail {
 
@@ -131,21 +130,24 @@ class MajorityRound {
     // of them gets a quorum.
     const bool must_give_up = outcome == Outcome::held_by_other && may_wait_ && !has_alternative();
     obtained_[rank()] = outcome == Outcome::granted;
+    if (outcome == Outcome::guarded) guarded_.set(rank());
     if (outcome == Outcome::unavailable) unavailable_.set(rank());
     current_.reset();
 
     if (must_give_up) return Verdict::time_out;
-    if (unavailable_.count() > max_replicas - quorum_size) return Verdict::lacks_servers;
-    return valid.count() >= quorum_size ? Verdict::has_quorum : Verdict::try_next;
+    if (unavailable_.count() > max_replicas - replicas_in_quorum) return Verdict::lacks_servers;
+    return valid.count() >= replicas_in_quorum ? Verdict::has_quorum : Verdict::try_next;
   }
 
   [[nodiscard]] Ranks unavailable() const { return unavailable_; }
+  /// Whether restart guards, along with any failed servers, have left too few replicas.
+  [[nodiscard]] bool has_guard_cost_quorum() const {
+    return guarded_.any() && (guarded_ | unavailable_).count() > max_replicas - replicas_in_quorum;
+  }
   /// If so, the next round starts without a pause, because those replicas may be free now.
   [[nodiscard]] bool has_released_replicas() const { return released_.any(); }
 
  private:
-  static constexpr std::size_t quorum_size = max_replicas / 2 + 1;
-
   static Ranks only(std::optional<std::size_t> rank) { return rank ? Ranks().set(*rank) : Ranks(); }
   static std::optional<std::size_t> lowest(Ranks ranks) {
     if (ranks.none()) return std::nullopt;
@@ -159,7 +161,7 @@ class MajorityRound {
   [[nodiscard]] bool has_alternative() const { return left_out_ && rank() == max_replicas - 1; }
   [[nodiscard]] bool can_reach_quorum(Ranks valid) const {
     const Ranks to_reacquire = may_wait_ && valid.any() ? released_ : Ranks();
-    return (valid | untried_ | to_reacquire).count() >= quorum_size;
+    return (valid | untried_ | to_reacquire).count() >= replicas_in_quorum;
   }
   /// Waiting for the replica while holding a later one would violate the lock order, so it then
   /// counts as released.
@@ -173,6 +175,7 @@ class MajorityRound {
   std::optional<std::size_t> current_;
   Ranks obtained_;  // Granted and not released, although their leases may have expired.
   Ranks released_;
+  Ranks guarded_;
   Ranks unavailable_;
   bool may_wait_ = true;  // False once the round is getting its released replicas back.
 };
