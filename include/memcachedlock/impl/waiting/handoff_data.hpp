@@ -10,17 +10,11 @@
 #include <string>
 
 #include "../platform/clock.hpp"
+#include "../rules/handoff_decision.hpp"
 #include "../server/server.hpp"
 #include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
-
-/// Counts the consecutive handoffs of a lock between threads of this process, and records when
-/// they began.
-struct Cohort {
-  unsigned handoff_count = 0;
-  Clock::time_point since = Clock::now();
-};
 
 struct Granted;
 
