@@ -158,7 +158,8 @@ Membership MembershipTracker::membership_from_metadata(Server& server,
   // now has an unknown list, a server list change must have written it, so this client can adopt
   // that list.
   const bool was_modified_without_reset =
-      server.restart_tracker().was_modified_without_reset(metadata.id, stored_metadata.cas.id);
+      server.restart_tracker().state().was_modified_without_reset(metadata.id,
+                                                                  stored_metadata.cas.id);
   if (metadata.next)
     return membership_during_change(server, metadata, was_modified_without_reset, key);
   const Membership current = membership();

@@ -15,6 +15,7 @@
 #include <utility>
 
 #include "../base/event_buffer.hpp"
+#include "../platform/process.hpp"
 #include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
@@ -40,7 +41,7 @@ Admission MetadataCoordination::prepare(Server& server, const Key& key, millisec
                                         RestartGuard guard) {
   membership_tracker_.mismatch_cache().throw_if_recent(server, key.text());
   const bool had_mismatch = membership_tracker_.mismatch_cache().has_mismatch(server);
-  if (server.restart_tracker().has_current_metadata() && !had_mismatch)
+  if (server.restart_tracker().state().has_current_metadata() && !had_mismatch)
     return apply_restart_guard(server, key, lease, guard);
 
   // The server is new to this client, was flushed, or stored a different list last time. Read its
@@ -102,7 +103,7 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
     // metadata id, so the address must then lead to two servers, which could both grant the same
     // key (PROTOCOL.md, "Rules of the server list").
     auto metadata = latest_snapshot.metadata->parsed;
-    if (tracker.is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
+    if (tracker.state().is_superseded_metadata(*metadata, latest_snapshot.metadata->cas.sent_at))
       throw_metadata_reappeared(membership_tracker_, server, *metadata, key);
 
     // Follow a server list change if the metadata shows one. Any other mismatch throws, because two
@@ -115,8 +116,9 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
     // A server list change lets old locks expire by waiting for the longest lease that the metadata
     // records. A longer lease must therefore be recorded on all servers before it is used
     // (PROTOCOL.md, "Rules of server list changes").
-    const auto corrected_metadata = tracker.corrected_metadata(
-        *metadata, latest_snapshot.metadata->cas.id, lease, latest_snapshot.incarnation);
+    const auto corrected_metadata = tracker.state().corrected_metadata(
+        {*metadata, latest_snapshot.metadata->cas.id, lease, latest_snapshot.incarnation},
+        random_bits);
     if (corrected_metadata && corrected_metadata->max_lease > metadata->max_lease) {
       raise_longest_lease(membership_tracker_, server, key, corrected_metadata->max_lease,
                           lease > metadata->max_lease);
@@ -160,11 +162,12 @@ std::optional<milliseconds> MetadataCoordination::update_restart_tracker(
   std::optional<milliseconds> lost_lease_duration;
   const auto record_in_tracker = [&] {
     const std::optional<std::int64_t> last_flush =
-        tracker.needs_last_flush_time(metadata)
+        tracker.state().needs_last_flush_time(metadata)
             ? server.sender().execute(key.text(), &Connection::read_last_flush)
             : std::nullopt;
-    lost_lease_duration = tracker.observe(metadata, latest_snapshot.metadata->cas.id, lease,
-                                          latest_snapshot.incarnation, Clock::now(), last_flush);
+    lost_lease_duration = tracker.observe(
+        {metadata, latest_snapshot.metadata->cas.id, lease, latest_snapshot.incarnation},
+        Clock::now(), last_flush);
   };
 
   // A new metadata id usually means a restart or flush, but it may also be a second server behind
@@ -173,7 +176,7 @@ std::optional<milliseconds> MetadataCoordination::update_restart_tracker(
   // that lease, and all clients must wait for it to expire.
   const auto check_new_metadata_id = [&] {
     check_addresses(membership_tracker_, server, key);
-    if (const milliseconds max_lease_before_restart = tracker.longest_lease();
+    if (const milliseconds max_lease_before_restart = tracker.state().longest_lease();
         max_lease_before_restart.count() > 0)
       write_earlier_lease_marker(server, key.text(), metadata.id, max_lease_before_restart,
                                  MarkerWriterRole::other_client);
@@ -182,7 +185,7 @@ std::optional<milliseconds> MetadataCoordination::update_restart_tracker(
 
   // Only one thread runs the check. The others wait for it, and then find that the tracker already
   // knows the new id.
-  while (metadata.id != tracker.id()) {
+  while (metadata.id != tracker.state().id()) {
     if (server.first_contact().run(key.text(), check_new_metadata_id)) return lost_lease_duration;
   }
   record_in_tracker();
@@ -196,7 +199,7 @@ void MetadataCoordination::report_restart(Server& server, const Key& key,
   notify_observer(options_, {.kind = EventKind::restart_seen,
                              .server = server.name(),
                              .duration = lost_lease_duration,
-                             .token = {server.restart_tracker().fencing_epoch(), 0}});
+                             .token = {server.restart_tracker().state().fencing_epoch(), 0}});
 }
 
 Admission MetadataCoordination::apply_restart_guard(Server& server, const Key& key,
@@ -217,16 +220,17 @@ Admission MetadataCoordination::apply_restart_guard(Server& server, const Key& k
   // which may shorten the wait.
   const std::uint64_t id = admission.cache_generation.metadata_id;
   const auto max_lease_before_restart = read_earlier_lease_marker(server, key.text(), id);
-  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), max_lease_before_restart)
-                            : admission;
+  return id == tracker.state().id()
+             ? tracker.decide(guard, lease, Clock::now(), max_lease_before_restart)
+             : admission;
 }
 
 bool MetadataCoordination::is_metadata_current(
     Server& server, const std::optional<VersionedMetadata>& stored_metadata,
     std::uint64_t incarnation, milliseconds lease) const {
   return stored_metadata && stored_metadata->parsed &&
-         server.restart_tracker().is_current(*stored_metadata->parsed, stored_metadata->cas.id,
-                                             lease, incarnation) &&
+         server.restart_tracker().is_current(
+             {*stored_metadata->parsed, stored_metadata->cas.id, lease, incarnation}) &&
          server.state<VerifiedMembership>().membership.load(std::memory_order_acquire) ==
              &membership_tracker_.membership();
 }
@@ -239,8 +243,8 @@ bool MetadataCoordination::allows_renewal(Server& server,
   // replaced, because that reveals a second server behind the address, which may have granted the
   // key to another client.
   if (!is_confirmed(stored_metadata) || stored_metadata->parsed->max_lease < lease) return false;
-  if (server.restart_tracker().is_superseded_metadata(*stored_metadata->parsed,
-                                                      stored_metadata->cas.sent_at))
+  if (server.restart_tracker().state().is_superseded_metadata(*stored_metadata->parsed,
+                                                              stored_metadata->cas.sent_at))
     return false;
 
   // A process that only renews leases must also notice a repointed host name or a server list

@@ -88,7 +88,7 @@ void update_lists_consulting_peers(MembershipTracker& membership_tracker, Server
     const Membership membership_before = membership_tracker.membership();
     std::vector<Server*> peers = other_servers(membership_before, &server);
     std::erase_if(peers, [](Server* other) {
-      return !other->restart_tracker().has_seen_metadata() ||
+      return !other->restart_tracker().state().has_seen_metadata() ||
              other->breaker().is_open_after_timeout();
     });
     for (const PeerResponse& response : read_all_metadata(peers, key)) {

@@ -198,7 +198,8 @@ void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server, mill
   try {
     auto& per_process_task = server.state<PollTasks>().periodic_poll;
     const auto* poll = per_process_task.find();
-    const bool is_first_contact = poll == nullptr && !server.restart_tracker().has_seen_metadata();
+    const bool is_first_contact =
+        poll == nullptr && !server.restart_tracker().state().has_seen_metadata();
     if (poll == nullptr)
       poll = &per_process_task.get(std::make_shared<ServerPoll>(cluster, server, lease));
     server.acquire_scheduler().schedule(

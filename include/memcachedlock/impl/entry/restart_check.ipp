@@ -18,7 +18,7 @@ RestartCheck::RestartCheck(PendingEntry& entry)
 void RestartCheck::decide_on_pause() {
   const RoutedLock& lock = entry_.lock();
   if (guard_ == RestartGuard::off && lock->is_unguarded_zlock() &&
-      (lock->exposes_lease || lock.server().restart_tracker().may_have_guarded_holders()))
+      (lock->exposes_lease || lock.server().restart_tracker().state().may_have_guarded_holders()))
     guard_ = lock->cluster->coordination().effective_guard(RestartGuard::pause);
 }
 
