@@ -125,7 +125,7 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   assert(first_server_grant_ && first_server_grant_->other != nullptr);
   Server& second_server = *first_server_grant_->other;
   if (Clock::now() >=
-      first_server_grant_->first.started + first_server_grant_->first.lease * 2 / 3) {
+      first_server_grant_->first.lease.started + first_server_grant_->first.lease.length * 2 / 3) {
     release_at_first_server();
     restart_at_server(nullptr);
     return std::nullopt;
@@ -141,9 +141,9 @@ std::optional<JointAcquire::Result> JointAcquire::try_acquire_at_second_server()
   const FencingToken first_server_token = first_server_grant_->is_first_server_obsolete
                                               ? FencingToken{}
                                               : first_server_grant_->first.named_owner_token();
-  contender.home_servers().set_first_server(first_server_grant_->first.home,
-                                            first_server_grant_->floor,
-                                            {first_server_token, first_server_grant_->first.end()});
+  contender.home_servers().set_first_server(
+      first_server_grant_->first.home, first_server_grant_->floor,
+      {first_server_token, first_server_grant_->first.lease.end()});
   return handle_second_server_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
@@ -174,7 +174,7 @@ std::optional<JointAcquire::Result> JointAcquire::handle_second_server_result(
   const bool is_held_by_other = std::holds_alternative<Contended>(attempt);
   const bool may_wait = wait_.mode != WaitMode::no_wait;
   if (is_held_by_other && may_wait && !first_server_grant_->is_first_server_obsolete) {
-    const auto time_since_first_grant = Clock::now() - first_server_grant_->first.started;
+    const auto time_since_first_grant = Clock::now() - first_server_grant_->first.lease.started;
     return Busy{std::clamp<Clock::duration>(time_since_first_grant / 4, milliseconds(1),
                                             max_second_server_pause)};
   }

@@ -5,7 +5,7 @@
 #include <variant>
 
 #include "../waiting/backoff.hpp"
-#include "held_entry.hpp"
+#include "granted.hpp"
 
 namespace memcachedlock::detail {
 
