@@ -120,7 +120,7 @@ TEST(Handshakes, AreAwaitedWithoutPolling) {
     return usage.ru_nvcsw;
   };
   const auto sleeps_before = sleeps();
-  const WaitLimit limit{Clock::now(), 1min};
+  const ConnectionWait limit{Clock::now(), 1min};
   EXPECT_TRUE(pool.borrow(limit));
   EXPECT_LT(Clock::now(), limit.end());
   EXPECT_LT(sleeps() - sleeps_before, 50);

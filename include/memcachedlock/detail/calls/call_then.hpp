@@ -5,23 +5,9 @@
 
 #include <type_traits>
 
+#include "memcachedlock/detail/scope_exit.hpp"
+
 namespace memcachedlock::detail {
-
-/// Calls `finish()`, which may throw, at the end of a scope, unless it was dismissed.
-template <class Finish>
-class ScopeExit {
- public:
-  explicit ScopeExit(Finish& finish) : finish_(&finish) {}
-  ~ScopeExit() noexcept(false) {
-    if (finish_ != nullptr) (*finish_)();
-  }
-  ScopeExit(const ScopeExit&) = delete;
-  ScopeExit& operator=(const ScopeExit&) = delete;
-  void dismiss() noexcept { finish_ = nullptr; }
-
- private:
-  Finish* finish_;
-};
 
 /// Calls `call()`, then `finish()`, and returns the result of `call()`. If `call()` throws,
 /// `finish()` is not called.

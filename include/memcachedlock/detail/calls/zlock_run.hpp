@@ -174,7 +174,11 @@ class ZLockRun {
     const auto on_conflict = [&] {
       if (!unlock_guard.owns_lock()) return;  // `until_transaction_ends` now owns the lock
       unlock_guard.release();
-      is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
+      if (is_last_outer_attempt()) {
+        lock_.unlock();
+      } else {
+        lock_.reserve();
+      }
       lock_.notify(EventKind::conflict);
     };
 

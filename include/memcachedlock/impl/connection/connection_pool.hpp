@@ -17,9 +17,9 @@
 #include "../platform/condition_variable.hpp"
 #include "../platform/mutex.hpp"
 #include "connection.hpp"
+#include "connection_wait.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "wait_limit.hpp"
 
 namespace memcachedlock::detail {
 
@@ -44,7 +44,7 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
 
   /// Returns an idle or new connection, or nullopt if none became available within `limit`. Does
   /// not contact the server.
-  std::optional<PooledConnection> borrow(const WaitLimit& limit);
+  std::optional<PooledConnection> borrow(const ConnectionWait& limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   /// Whether any connection, idle or in use, has completed a request.
@@ -94,7 +94,7 @@ class ConnectionPool final : private HandshakeThrottle::Listener {
 
   /// Waits for an idle connection or for permission to open a new one. Returns nullopt if `limit`
   /// expires first.
-  std::optional<ConnectionOrPermit> check_out(const WaitLimit& limit);
+  std::optional<ConnectionOrPermit> check_out(const ConnectionWait& limit);
   /// Closes the connections that have been idle since `time`, except the one to be lent next.
   void close_unused_since(Clock::time_point time) MCL_REQUIRES(mutex_);
   /// Returns until when the calling thread should wait for an open connection.

@@ -166,7 +166,7 @@ void ConnectionPool::close_unused_since(Clock::time_point time) {
 }
 
 std::optional<ConnectionPool::ConnectionOrPermit> ConnectionPool::check_out(
-    const WaitLimit& limit) {
+    const ConnectionWait& limit) {
   const MutexLock lock(mutex_);
   // A pool that needs handshakes grows so slowly that the next burst could time out.
   if (handshake_throttle_ == nullptr) close_unused_since(limit.began - max_idle_time);
@@ -229,7 +229,8 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection,
   wake_first_waiter();
 }
 
-std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
+std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
+    const ConnectionWait& limit) {
   if (sessions_) sessions_->close_older_than(limit.began - max_idle_time);
   auto connection_or_permit = check_out(limit);
   if (!connection_or_permit) return std::nullopt;

@@ -82,8 +82,8 @@ Snapshot write_record(Server& server, const RecordWrite& write, bool expects_man
     send_hot_key_writes(server, *batcher, batched_writes);
   };
   HotKeyWrite own_write{write};
-  const WaitLimit limit{Clock::now(), server.options().operation_timeout,
-                        &batcher->last_response_at};
+  const ConnectionWait limit{Clock::now(), server.options().operation_timeout,
+                             &batcher->last_response_at};
   if (batcher->writers.run(own_write, OptimizeFor::latency, limit, send))
     return std::move(own_write.found);
   return server.records().write_and_read(write);

@@ -89,8 +89,8 @@ class RequestSender {
   /// caller has already waited, which counts against the wait for a connection.
   void send_using_pool(ConnectionPool& pool, std::string_view key, std::chrono::milliseconds limit,
                        const Request& request, std::chrono::milliseconds time_queued = {});
-  [[nodiscard]] WaitLimit wait_limit(Clock::time_point began,
-                                     std::chrono::milliseconds length) const;
+  [[nodiscard]] ConnectionWait wait_limit(Clock::time_point began,
+                                          std::chrono::milliseconds length) const;
   [[noreturn]] void throw_no_connection(ConnectionPool& pool, std::string_view key,
                                         std::chrono::milliseconds waited);
 

@@ -174,7 +174,7 @@ bool RequestSender::use_open_connection(RetryState& retry, const char* cause) {
 /// an event loop, the timeout restarts whenever the server responds to another request. The
 /// application does not control how many of those threads queue up, so queuing alone must not cause
 /// an error.
-WaitLimit RequestSender::wait_limit(Clock::time_point began, milliseconds length) const {
+ConnectionWait RequestSender::wait_limit(Clock::time_point began, milliseconds length) const {
   const bool acquires_for_event_loop = Scheduler::has_role(Scheduler::Role::acquiring);
   return {began, length,
           acquires_for_event_loop ? &history_.round_trips.last_response_at() : nullptr};

@@ -13,7 +13,8 @@
 
 namespace memcachedlock::detail {
 
-/// Returns a random key that no lock can have.
+/// Returns a random key that no lock can have. The name `^doctor` is a stored format, although
+/// ordinary clients use it too.
 inline Key temporary_key(const std::string& prefix) {
   return *key_from_item(prefix, fmt::format("{}^doctor{:x}", prefix, random_bits() >> 32U));
 }

@@ -1,18 +1,14 @@
 // Decides how long each renewal of a lease lasts, and when renewals stop (PROTOCOL.md, "Rules of
 // growing leases").
 //
-// A *growing* lease starts shorter than LockOptions::timeout, and each renewal lengthens it.
+// Most leases have a fixed length, LockOptions::timeout. The rest of this file serves with_zlock(),
+// whose lease only prevents conflicts that the store would detect anyway:
 //
-// A lease is *exposed* if application code may rely on it, for example because that code can see
-// the lease or its fencing token. Only with_zlock() (see first_lease_of()) has an unexposed lease,
-// whose loss causes at worst a conflict that the store detects. The library asks three different
-// questions:
-//
-// - LockSpec::exposes_lease: does this lock expose the lease that it acquires or reenters?
-// - RenewalPolicy::is_unexposed(): has no lock exposed this lease so far? A nested lock can expose
-//   the lease of an enclosing call that does not.
-// - RenewalPolicy::is_provisional(): is the lease unexposed, and did it also start shorter than its
-//   `timeout`? It may then expire without being lost, and must be extended before it is exposed.
+// - A *growing* lease starts shorter than `timeout`, and each renewal lengthens it.
+// - A lease is *unexposed* until application code can see it or its fencing token, for example
+//   through a nested lock (LockSpec::exposes_lease).
+// - A *provisional* lease is unexposed and started short. It may expire without being lost, and
+//   must be extended before it is exposed.
 #pragma once
 
 #include <atomic>

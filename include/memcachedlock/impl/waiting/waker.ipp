@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <mutex>
 
-#include "memcachedlock/detail/calls/call_then.hpp"
+#include "memcachedlock/detail/scope_exit.hpp"
 
 namespace memcachedlock::detail {
 

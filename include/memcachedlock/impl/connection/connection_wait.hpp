@@ -8,7 +8,7 @@
 
 namespace memcachedlock::detail {
 
-struct WaitLimit {
+struct ConnectionWait {
   Clock::time_point began{};
   Clock::duration length{0};
   /// If set, the wait restarts with each response from the server.

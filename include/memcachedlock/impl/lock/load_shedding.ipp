@@ -1,4 +1,4 @@
-#include "pending.hpp"
+#include "load_shedding.hpp"
 
 #include <cstddef>
 
