@@ -50,9 +50,7 @@ class MEMCACHEDLOCK_EXPORT DeferredWaits {
   void wait();
 
  private:
-  friend void detail::note_last_attempt(DeferredWaits& waits);
-  friend bool detail::was_restarted_by_wait(const DeferredWaits& waits);
-  friend void detail::note_retry(DeferredWaits& waits);
+  friend class detail::OuterTransaction;
 
   std::shared_ptr<detail::OuterAttempt> attempt_;
 };

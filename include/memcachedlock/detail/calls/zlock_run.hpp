@@ -157,7 +157,7 @@ class ZLockRun {
           "transaction, for which the lock is reserved");
     }
     std::unique_lock<AnyLock> unlock_guard(lock_, std::adopt_lock);
-    detail::note_outer_lock(lock_);
+    OuterTransaction::of_this_thread().note_lock(lock_);
 
     // The application commits only after the function has returned. If it has set
     // `until_transaction_ends`, pass the lock to that callback so that it stays held until then.
@@ -174,7 +174,7 @@ class ZLockRun {
     const auto on_conflict = [&] {
       if (!unlock_guard.owns_lock()) return;  // `until_transaction_ends` now owns the lock
       unlock_guard.release();
-      if (is_last_outer_attempt()) {
+      if (OuterTransaction::innermost().is_last_attempt()) {
         lock_.unlock();
       } else {
         lock_.reserve();
@@ -204,8 +204,8 @@ class ZLockRun {
       limits_.check_restart_guard(lock_);
       limits_.give_up(LockRef(lock_).key(), detail::lock_scope_suffix(lock_));
     }
-    const OuterWait wait_strategy =
-        detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
+    const OuterWait wait_strategy = OuterTransaction::of_this_thread().defer_wait(
+        lock_, options_.reservation, limits_, OuterTransaction::innermost().is_last_attempt());
     if (wait_strategy == OuterWait::later) return AfterAcquire::restart_transaction;
 
     limits_.acquire(lock_);
@@ -216,7 +216,7 @@ class ZLockRun {
     // either.
     if (!lock_.owns_lock()) return AfterAcquire::run;
     lock_.reserve();
-    note_outer_reservation();
+    OuterTransaction::of_this_thread().note_reservation();
     return AfterAcquire::restart_transaction;
   }
 

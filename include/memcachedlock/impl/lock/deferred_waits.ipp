@@ -89,15 +89,6 @@ std::span<const ThreadObject> outer_attempts_of_this_thread() {
   return *attempts;
 }
 
-/// Returns the OuterAttempt of the calling thread's DeferredWaits, or null if it has none. Also
-/// returns null if it has several, because a lock call could then belong to any of their
-/// transactions.
-std::shared_ptr<OuterAttempt> sole_outer_attempt_of_thread() {
-  const auto attempts = outer_attempts_of_this_thread();
-  if (attempts.size() != 1) return nullptr;
-  return std::static_pointer_cast<OuterAttempt>(attempts.front().object.lock());
-}
-
 OrderedKeys::key_type lock_order_key(const LockSpec& spec) {
   return {spec.key.item(), spec.cluster->name()};
 }
@@ -153,54 +144,61 @@ bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& 
 
 }  // namespace
 
-void note_last_attempt(DeferredWaits& waits) {
-  waits.attempt_->state.lock()->is_last_attempt = true;
+OuterTransaction::OuterTransaction(const DeferredWaits& waits) : attempt_(waits.attempt_) {}
+
+OuterTransaction OuterTransaction::of_this_thread() {
+  return outer_attempts_of_this_thread().size() == 1 ? innermost() : OuterTransaction(nullptr);
 }
 
-void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->will_be_retried = true; }
+OuterTransaction OuterTransaction::innermost() {
+  const auto attempts = outer_attempts_of_this_thread();
+  if (attempts.empty()) return OuterTransaction(nullptr);
+  return OuterTransaction(std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock()));
+}
 
-bool was_restarted_by_wait(const DeferredWaits& waits) {
-  const auto state = waits.attempt_->state.lock();
+void OuterTransaction::note_last_attempt() const {
+  if (attempt_) attempt_->state.lock()->is_last_attempt = true;
+}
+
+bool OuterTransaction::is_last_attempt() const {
+  return attempt_ && attempt_->state.lock()->is_last_attempt;
+}
+
+void OuterTransaction::note_retry() const {
+  if (attempt_) attempt_->state.lock()->will_be_retried = true;
+}
+
+bool OuterTransaction::was_restarted_by_wait() const {
+  if (!attempt_) return false;
+  const auto state = attempt_->state.lock();
   return state->has_reserved_lock_for_retry || state->deferred_wait;
 }
 
-bool is_last_outer_attempt() {
-  const auto attempts = outer_attempts_of_this_thread();
-  if (attempts.empty()) return false;
-  const auto innermost_attempt =
-      std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
-  return innermost_attempt && innermost_attempt->state.lock()->is_last_attempt;
-}
-
-void note_outer_lock(LockRef held) {
-  const auto attempt = sole_outer_attempt_of_thread();
-  if (!attempt) return;
-  const auto state = attempt->state.lock();
+void OuterTransaction::note_lock(LockRef held) const {
+  if (!attempt_) return;
+  const auto state = attempt_->state.lock();
   // Remember at most LockSet::max_keys keys, because DeferredWaits::wait() acquires them as one
   // set. Further keys are not reserved for the retry, so each of them may cost another attempt.
   if (state->acquired_keys.size() < LockSet::max_keys)
     add_keys(state->acquired_keys, *held.core().keys());
 }
 
-bool was_key_used_by_earlier_attempt(const LockSpec& spec) {
-  const auto attempt = sole_outer_attempt_of_thread();
-  if (!attempt) return false;
-  const auto state = attempt->state.lock();
+bool OuterTransaction::was_key_used_by_earlier_attempt(const LockSpec& spec) const {
+  if (!attempt_) return false;
+  const auto state = attempt_->state.lock();
   const auto key = lock_order_key(spec);
   return state->earlier_attempt_keys.contains(key) && !state->acquired_keys.contains(key);
 }
 
-void note_outer_reservation() {
-  if (const auto attempt = sole_outer_attempt_of_thread())
-    attempt->state.lock()->has_reserved_lock_for_retry = true;
+void OuterTransaction::note_reservation() const {
+  if (attempt_) attempt_->state.lock()->has_reserved_lock_for_retry = true;
 }
 
-OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
-                     const CallLimits& limits, bool is_last_attempt) {
-  const auto attempt = sole_outer_attempt_of_thread();
-  if (!attempt) return OuterWait::now;
+OuterWait OuterTransaction::defer_wait(LockRef contended, std::chrono::milliseconds reservation,
+                                       const CallLimits& limits, bool is_last_attempt) const {
+  if (!attempt_) return OuterWait::now;
   const LockKeys& requested_keys = *contended.core().keys();
-  const auto state = attempt->state.lock();
+  const auto state = attempt_->state.lock();
 
   // A deferred wait is still outstanding. So an earlier call threw its conflict exception to abort
   // the transaction, but the transaction body caught the exception and continued. The transaction
@@ -258,7 +256,7 @@ OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
 DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>()) {
   (void)detail::this_thread_token();
   // Called only to remove destroyed DeferredWaits objects from the thread's list.
-  (void)detail::sole_outer_attempt_of_thread();
+  (void)detail::outer_attempts_of_this_thread();
   detail::objects_of_this_thread(detail::ThreadObjectKind::outer_attempt)->push_back({0, attempt_});
 }
 

@@ -17,7 +17,8 @@ namespace {
 PendingCall::Limit pending_limit_for(const LockSpec& spec, const OwnerId& owner) {
   if (spec.options.max_pending == 0 || !spec.is_reentrant()) return PendingCall::Limit::applies;
   const bool was_admitted_before =
-      was_key_used_by_earlier_attempt(spec) || ReentryTable::instance().has(spec, owner);
+      OuterTransaction::of_this_thread().was_key_used_by_earlier_attempt(spec) ||
+      ReentryTable::instance().has(spec, owner);
   return was_admitted_before ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
 
