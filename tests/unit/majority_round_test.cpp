@@ -152,6 +152,21 @@ TEST(MajorityRound, FollowsTheRulesOfMajorities) {
   EXPECT_EQ(play(2, "gwgg"), "0 1 release 0! quorum");
 }
 
+TEST(MajorityRound, BlamesRestartGuardsOnlyIfTheyCostTheQuorum) {
+  const auto blames_guard = [](Outcome first, Outcome second) {
+    MajorityRound round(std::nullopt);
+    for (const Outcome outcome : {first, second}) {
+      (void)round.next_rank({});
+      (void)round.end_attempt(outcome, {});
+    }
+    return round.has_guard_cost_quorum();
+  };
+  EXPECT_TRUE(blames_guard(Outcome::guarded, Outcome::guarded));
+  EXPECT_TRUE(blames_guard(Outcome::unavailable, Outcome::guarded));
+  EXPECT_FALSE(blames_guard(Outcome::guarded, Outcome::held_by_other));
+  EXPECT_FALSE(blames_guard(Outcome::unavailable, Outcome::unavailable));
+}
+
 TEST(MajorityRound, PreparesTheFirstOpenReplicaAndTheLaggingOneLast) {
   for (const Rank lagging : ranks_or_none) {
     for (unsigned bits = 0; bits < 64; ++bits) {

@@ -31,9 +31,9 @@ template <class ComputeNewValue>
 void update_marker(Server& server, std::string_view key, std::string_view name,
                    const ComputeNewValue& compute_new_value) {
   // Each failed attempt means that another client has written the marker.
-  constexpr int max_tries = 16;
+  constexpr int max_marker_tries = 16;
   Snapshot snapshot = write_and_read_marker(server, {.key = name}, key);
-  for (int tries = 0; tries < max_tries; ++tries) {
+  for (int tries = 0; tries < max_marker_tries; ++tries) {
     const std::optional<MarkerValue> new_value = compute_new_value(parse_marker(snapshot));
     if (!new_value) return;
     snapshot = write_and_read_marker(server,
