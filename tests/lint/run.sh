@@ -25,7 +25,7 @@ mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
 database=build/lint
 if [ "${1:-}" = --changed ] && git cat-file -e "$last_release" 2>/dev/null; then
   database=build/lint/changed
-  { git diff --name-only "$last_release" && git ls-files --others --exclude-standard && echo $must_be_found; } |
+  { git diff --name-only -M100% --diff-filter=r "$last_release" && git ls-files --others --exclude-standard && echo $must_be_found; } |
     tests/lint/select_changed.py build/lint/compile_commands.json $database
 fi
 # Also left out: files that only include a header.
