@@ -32,7 +32,7 @@ void throw_no_renewal_thread(const RoutedLock& lock, const std::system_error& er
 /// still held at the first check for a restart, or at the first renewal.
 void prepare_renewal(const RoutedLock& lock) {
   start_renewal_threads(lock);
-  if (is_short_lease(lock.first_lease())) lock.server().open_background_connection(lock->key);
+  if (is_brief_lease(lock.first_lease())) lock.server().open_background_connection(lock->key);
 }
 
 /// The first renewal has two thirds of the lease, and gets 32 round trips for TLS, SASL and the

@@ -7,7 +7,8 @@
 // Either request may arrive after the lease has expired and another client has acquired the key.
 // That client's record has a different CAS id and no entry with our acquisition id, so a late
 // release cannot release another client's lock. CAS ids do repeat after a restart, but
-// Connection::is_cas_valid() keeps an old id from being sent to a restarted server.
+// RecordStore sends an id only if Connection::is_cas_valid() rules out a restart. Behind a proxy,
+// best-effort mode can only limit the id's age.
 #pragma once
 
 #include <cstdint>

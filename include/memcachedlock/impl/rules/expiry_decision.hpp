@@ -10,8 +10,8 @@
 // is an unconfirmed holder, which expires at the end of the confirmation grace.
 //
 // Each crashed waiter would delay the queue by one confirmation grace, so all waiters that wrote
-// nothing during that time are removed together. A client that has itself seen nothing for a
-// second, for example because the server stalled, removes only the unconfirmed holder.
+// nothing during that time are removed together. If this process has itself seen nothing for a
+// second, for example because the server stalled, observe_entries() restarts the waiters' timers.
 #pragma once
 
 #include <chrono>
@@ -30,7 +30,7 @@ namespace memcachedlock::detail {
 /// What an acquire has observed, apart from the record itself.
 struct ExpiryInputs {
   std::string_view acquisition_id;  ///< the id of the acquire's own entry
-  /// For each entry, when this process first saw it in its current state.
+  /// For each entry, a time after the response that first showed it in its current state.
   std::span<const Clock::time_point> unchanged_since;
   Clock::time_point now;
   std::int64_t estimated_server_time = 0;

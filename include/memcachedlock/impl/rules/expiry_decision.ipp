@@ -66,12 +66,12 @@ void plan_next_poll(const Record& record, const ExpiryInputs& inputs, ExpiryDeci
     if (inputs.now >= confirmation_overdue_at) {
       decision.max_time_without_write =
           std::min(decision.max_time_without_write, grant_confirmation_timeout(holder));
-    } else if (is_short_lease(holder.lease)) {
+    } else if (is_brief_lease(holder.lease)) {
       poll_by(confirmation_overdue_at);
     }
   }
   for (const Entry& entry : entries_before(record, inputs.acquisition_id)) {
-    if (!entry.confirmed && is_short_lease(entry.lease))
+    if (!entry.confirmed && is_brief_lease(entry.lease))
       poll_by(inputs.now + max_poll_interval_behind(entry));
   }
 }

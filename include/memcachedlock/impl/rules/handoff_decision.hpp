@@ -31,7 +31,7 @@ struct Receiver {
 };
 
 /// Returns whether `receiver` may replace the holder in the record, under a new acquisition id.
-/// REQUIRES: the holder has not reclaimed its lock after a restart.
+/// REQUIRES: the holder has not begun to reclaim its lock after a restart.
 [[nodiscard]] bool may_hand_off(const HolderState& holder, const Receiver& receiver,
                                 const Cohort& cohort, Clock::time_point now);
 
@@ -39,11 +39,13 @@ struct Receiver {
 enum class HeldLease { unexposed, exposed };
 
 /// Returns whether `receiver` may take over the holder's entry unchanged, which needs no request.
+/// REQUIRES: as for may_hand_off().
 [[nodiscard]] bool may_reuse_holder_entry(const HolderState& holder, HeldLease lease,
                                           const Receiver& receiver, const Cohort& cohort,
                                           Clock::time_point now);
 
 /// Returns the cohort of `receiver`, given the record that was read back after its handoff.
+/// REQUIRES: that record shows the receiver as a holder.
 [[nodiscard]] Cohort cohort_after_handoff(const Cohort& cohort, const Receiver& receiver,
                                           const Record& record);
 

@@ -11,7 +11,8 @@ std::int64_t ServerTime::seconds() const {
 }
 
 /// The expiry is absolute, because memcached adds a TTL to its own clock, which lags after a
-/// suspension. Rounding up and the allowance for drift keep it after the holder's own deadline.
+/// suspension. Rounding up and an allowance of 0.1% for drift keep it after the holder's own
+/// deadline.
 std::time_t ServerTime::expiry(std::chrono::milliseconds lease) const {
   const std::int64_t time = ServerTime{since_1970 + with_clock_drift(lease)}.seconds();
   if (time <= max_absolute_expiry) return static_cast<std::time_t>(time);

@@ -36,7 +36,7 @@ struct Admission {
   bool is_after_restart_or_flush = false;
   /// Whether the caller must call write_granted_marker() once it has the lock. That marker stops
   /// holders from before a restart or flush from reclaiming their locks, so this flag stays false
-  /// during the restart pause, even if this client may already lock.
+  /// for RestartState::reclaim_time, even if this client may already lock.
   bool needs_granted_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server metadata, if it was read
 };
@@ -56,6 +56,9 @@ struct MetadataSighting {
 /// acquire that does not need the full guard still waits for the restart pause, the 2 s in which
 /// earlier holders reclaim their locks.
 ///
+/// A holder that can neither reclaim its lock nor report its lease is certain to be protected only
+/// if that lease is no longer than `restart_window` (PROTOCOL.md, "Limits of safety").
+///
 /// Both waits start when any client first reached the server after the restart or flush. The
 /// state estimates that moment as the time at which this process first saw the new server metadata,
 /// or as the metadata's creation time if that is provably earlier.
@@ -68,12 +71,13 @@ class RestartState {
   explicit RestartState(std::chrono::milliseconds restart_window)
       : restart_window_(restart_window) {}
 
-  /// How long after a restart or flush holders may reclaim their locks in any case. A holder needs
+  /// How long after a restart or flush no client writes `^granted`. A holder needs
   /// up to a second to notice that its lock is gone (lease/restart_watch.hpp), and then a few round
   /// trips to reclaim it.
   static constexpr std::chrono::milliseconds reclaim_time{1'500};
-  /// The length of the restart pause. It covers `reclaim_time`, and ensures that the next cache
-  /// generation gets a higher fencing epoch (PROTOCOL.md, "Rules of fencing tokens").
+  /// The length of the restart pause, unless `restart_window` is shorter. It covers `reclaim_time`,
+  /// and ensures that the next restart yields a higher fencing epoch (PROTOCOL.md, "Rules of
+  /// fencing tokens").
   static constexpr std::chrono::milliseconds pause{2'000};
 
   /// Records the server's time, uptime and flush count. Must be called each time they are read.
@@ -185,8 +189,8 @@ class RestartState {
   bool has_granted_lock_ = false;
   // The id that the server metadata had when this client last learned that a lock was granted.
   std::uint64_t metadata_id_at_last_grant_ = 0;
-  // An upper bound on the leases that it erased. Set when the first acquire has finished waiting
-  // for those leases.
+  // The longest lease that it is known to have erased. Set when the first acquire has finished
+  // waiting for those leases.
   std::optional<std::chrono::milliseconds> max_erased_lease_;
 
   // Earlier cache generations.

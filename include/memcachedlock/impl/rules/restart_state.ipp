@@ -7,8 +7,9 @@
 // decide() protects those holders in two ways. The short restart pause gives running holders time
 // to reclaim their locks. The longer restart guard lasts as long as the acquire's own lease, and
 // protects holders that cannot reclaim theirs, for example because they are suspended. Both count
-// from the start of the generation, which estimate_generation_start() determines. A client that did
-// not know the previous generation waits at most until the server has run for `restart_window`.
+// from the start of the generation, which estimate_generation_start() determines. By default, a
+// client that did not know the previous generation waits only until the server has run for
+// `restart_window`.
 #include "restart_state.hpp"
 
 #include <algorithm>
@@ -168,8 +169,6 @@ std::optional<milliseconds> RestartState::observe(const MetadataSighting& found,
     emptied_at_ = now - (uptime - max_uptime_excess);
   }
 
-  // A lower epoch would make fencing tokens decrease.
-  assert(metadata.fencing_epoch >= fencing_epoch_);
   fencing_epoch_ = metadata.fencing_epoch;
   cas_ = cas;
   incarnation_ = incarnation;
@@ -180,7 +179,6 @@ std::optional<milliseconds> RestartState::observe(const MetadataSighting& found,
 }
 
 void RestartState::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
-  assert(id != id_);
   if (id_ != 0) {
     // Remember that this client used the server before this restart or flush, because it must then
     // wait for a full lease under RestartGuard::known. A client that saw the previous metadata only
@@ -230,6 +228,7 @@ Clock::time_point RestartState::restart_pause_end(milliseconds max_pause) const 
 
 Admission RestartState::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                std::optional<milliseconds> max_reported_lease) {
+  assert(lease.count() >= 0);
   Admission admission{.is_admitted = true,
                       .fencing_epoch = fencing_epoch_,
                       .cache_generation = {incarnation_, id_}};

@@ -24,9 +24,9 @@ constexpr std::chrono::milliseconds max_pause_in_queue{500};
   return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
 }
 
-/// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,
+/// Returns whether the lease is so short that a waiter's normal pauses between polls
 /// would be a significant delay in comparison.
-[[nodiscard]] constexpr bool is_short_lease(std::chrono::milliseconds lease) {
+[[nodiscard]] constexpr bool is_brief_lease(std::chrono::milliseconds lease) {
   return lease < std::chrono::seconds(3);
 }
 

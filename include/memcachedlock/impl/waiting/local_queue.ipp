@@ -219,7 +219,7 @@ void LocalQueue::Waiter::schedule_next_waiter_poll(Node& next) {
       (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
     queue_->first_waiter_poll_at_ = Clock::now();
     next.notify();
-  } else if (is_short_lease(node_->lock_request.lock->first_lease)) {
+  } else if (is_brief_lease(node_->lock_request.lock->first_lease)) {
     // A sleeping waiter that has reached the front is normally woken by the release, or by a check
     // that runs once per second. This holder's lease is so short that it may expire before either,
     // so wake the next waiter now to let it set a timer for its next poll.
