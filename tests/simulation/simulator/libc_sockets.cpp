@@ -40,6 +40,14 @@ Kind& file_as(int descriptor) {
   return *file;
 }
 
+/// Unlike file_as(), returns null for any other descriptor.
+template <class Kind>
+Kind* find_file(int descriptor) {
+  const auto& files = running->process.files;
+  const auto at = static_cast<std::size_t>(descriptor - first_descriptor);
+  return at < files.size() ? dynamic_cast<Kind*>(files[at].get()) : nullptr;
+}
+
 int add_descriptor(std::shared_ptr<File> file, int flags) {
   file->is_blocking = (flags & O_NONBLOCK) == 0;
   auto& files = running->process.files;
@@ -65,6 +73,13 @@ Endpoint endpoint_of(const sockaddr* address) {
   if (address->sa_family != AF_INET) fail("only IPv4 is simulated");
   const auto* const internet = reinterpret_cast<const sockaddr_in*>(address);
   return {ntohl(internet->sin_addr.s_addr), ntohs(internet->sin_port)};
+}
+
+int copy_out(Endpoint endpoint, sockaddr* address, socklen_t* size) {
+  const sockaddr_in internet{AF_INET, htons(endpoint.port), {htonl(endpoint.ip)}, {}};
+  *size = sizeof internet;
+  std::memcpy(address, &internet, sizeof internet);
+  return 0;
 }
 
 bool is_tcp(const pollfd& polled) {
@@ -150,17 +165,14 @@ int shutdown(int descriptor, int how) noexcept {
   return with_errno(file_as<TcpSocket>(descriptor).shutdown(how));
 }
 
-/// The simulated connections have no port of their own, so the library does not find one to cork.
 int getsockname(int descriptor, sockaddr* address, socklen_t* size) noexcept {
-  const auto& files = running->process.files;
-  const auto at = static_cast<std::size_t>(descriptor - first_descriptor);
-  if (at >= files.size() || dynamic_cast<UdpSocket*>(files[at].get()) == nullptr)
-    return with_errno(-EBADF);
-  const Endpoint local = file_as<Socket>(descriptor).local();
-  const sockaddr_in own{AF_INET, htons(local.port), {htonl(local.ip)}, {}};
-  *size = sizeof own;
-  std::memcpy(address, &own, sizeof own);
-  return 0;
+  const auto* const socket = find_file<Socket>(descriptor);
+  return socket != nullptr ? copy_out(socket->local(), address, size) : with_errno(-EBADF);
+}
+
+int getpeername(int descriptor, sockaddr* address, socklen_t* size) noexcept {
+  const auto* const socket = find_file<TcpSocket>(descriptor);
+  return socket != nullptr ? copy_out(socket->remote(), address, size) : with_errno(-EBADF);
 }
 
 int setsockopt(int descriptor, int level, int name, const void* value,
@@ -198,7 +210,9 @@ ssize_t recv(int descriptor, void* bytes, size_t size, int flags) {
   step();
   const std::shared_ptr<File> file = slot_of(descriptor);
   if (file->is_blocking && (flags & MSG_DONTWAIT) == 0) await(*file, POLLIN);
-  return with_errno(file->read({static_cast<char*>(bytes), size}));
+  const std::span buffer(static_cast<char*>(bytes), size);
+  if ((flags & MSG_PEEK) != 0) return with_errno(file_as<TcpSocket>(descriptor).peek(buffer));
+  return with_errno(file->read(buffer));
 }
 
 ssize_t read(int descriptor, void* bytes, size_t size) {

@@ -145,7 +145,8 @@ int TcpSocket::events() const {
     case State::connecting:
       return 0;
     case State::connected:
-      return POLLOUT | (has_received_end_ || !received_.empty() ? POLLIN : 0);
+      return POLLOUT | (received_.empty() ? 0 : POLLIN) |
+             (has_received_end_ ? POLLIN | POLLRDHUP : 0);
     default:
       return POLLIN | POLLOUT | POLLHUP | (error_ != 0 ? POLLERR : 0);
   }
@@ -156,6 +157,11 @@ long TcpSocket::read(std::span<char> buffer) {
   if (has_received_end_) return 0;
   if (error_ != 0) return -take_error();
   return state_ == State::connecting || state_ == State::connected ? -EAGAIN : 0;
+}
+
+long TcpSocket::peek(std::span<char> buffer) {
+  if (received_.empty()) return read(buffer);
+  return static_cast<long>(received_.copy(buffer.data(), buffer.size()));
 }
 
 long TcpSocket::write(std::string_view bytes) {
@@ -197,6 +203,8 @@ int TcpSocket::bind(Endpoint local) {
 int TcpSocket::connect(Endpoint remote) {
   static int connections = 0;
   number_ = ++connections;
+  // unused_port() would shift the ports of later servers, and so the placement of their keys.
+  local_.port = static_cast<std::uint16_t>(40'000 + number_ % 20'000);
   remote_ = remote;
   host_.most_connections =
       std::max(host_.most_connections, ++open_connections[{host_.number, remote}]);

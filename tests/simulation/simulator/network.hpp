@@ -86,6 +86,8 @@ class TcpSocket final : public Socket, public std::enable_shared_from_this<TcpSo
   using Socket::Socket;
   [[nodiscard]] int events() const override;
   long read(std::span<char> buffer) override;
+  /// Like read(), but leaves the bytes in the socket.
+  long peek(std::span<char> buffer);
   long write(std::string_view bytes) override;
   void close() override;
   /// Also begins to listen, because no client binds.
@@ -97,6 +99,7 @@ class TcpSocket final : public Socket, public std::enable_shared_from_this<TcpSo
   /// Lets close() send a reset.
   void abort_at_close() { aborts_ = true; }
   int take_error() { return std::exchange(error_, 0); }
+  [[nodiscard]] Endpoint remote() const { return remote_; }
   /// Returns the host at the other end, or null.
   [[nodiscard]] const Host* remote_host() const;
 
