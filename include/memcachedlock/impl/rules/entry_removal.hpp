@@ -68,7 +68,7 @@ class EntryRemoval {
     read,                ///< then handle_read()
     append_behind_read,  ///< then handle_read_before_append()
     read_after_append,   ///< then handle_append()
-    append,              ///< and read; then handle_append()
+    append,              ///< with a read behind it; then handle_append()
     rewrite              ///< with cas(), to record() without the entry; then handle_rewrite()
   };
   [[nodiscard]] Step step() const noexcept { return step_; }

@@ -100,7 +100,8 @@ void EntryRemoval::handle_append(RemovalResult&& result, const Snapshot& snapsho
       assert(result.record);
       newer_record_ = std::move(result.record);
       cas_ = snapshot.lock->cas;
-      // An append that a read follows on the same connection fails only if the item is full.
+      // An append fails only if the item is full, which a rewrite cures. A separate read may also
+      // have overtaken the append, which is then simply repeated.
       step_ = step_ == Step::append ? Step::rewrite : Step::append;
       break;
     case RemovalResult::State::removed:

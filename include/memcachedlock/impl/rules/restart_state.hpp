@@ -111,7 +111,9 @@ class RestartState {
   /// since the last observe(), memcached has not restarted, and its longest lease covers the
   /// acquire's.
   [[nodiscard]] bool is_current(const MetadataSighting& found) const;
-  using DrawNoise = std::uint64_t (*)();
+
+  /// Is called only if a new metadata id is needed.
+  using RandomSource = std::uint64_t (*)();
   /// Returns new metadata, without a server list, for a server that has no metadata.
   /// `highest_peer_epoch` is the highest fencing epoch of the other servers. The new epoch is at
   /// least 2 higher, because a concurrent server list change may use `highest_peer_epoch` + 1. The
@@ -120,11 +122,11 @@ class RestartState {
   [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest_known_lease,
                                              const ClockReading& reading, std::int64_t created_at,
                                              std::uint64_t highest_peer_epoch,
-                                             DrawNoise draw_noise) const;
+                                             RandomSource random_source) const;
   /// Returns the metadata with its id, fencing epoch or longest lease corrected, or nullopt if it
   /// needs no correction.
   [[nodiscard]] std::optional<ServerMetadata> corrected_metadata(const MetadataSighting& found,
-                                                                 DrawNoise draw_noise) const;
+                                                                 RandomSource random_source) const;
   /// Whether observe() needs the time of the server's last flush to shorten a new client's
   /// wait. If so, the caller gets that time from Connection::read_last_flush(), after it
   /// has read the metadata.
@@ -183,14 +185,14 @@ class RestartState {
   std::chrono::milliseconds max_lease_{0};
 
   // The last restart or flush.
-  Clock::time_point generation_start_{};  // Its latest possible time.
+  Clock::time_point generation_start_{};  // the latest time at which it can have happened
   // Another upper bound on that time, which the server's uptime gives a new client.
   Clock::time_point emptied_at_ = Clock::time_point::max();
   bool has_granted_lock_ = false;
   // The id that the server metadata had when this client last learned that a lock was granted.
   std::uint64_t metadata_id_at_last_grant_ = 0;
-  // The longest lease that it is known to have erased. Set when the first acquire has finished
-  // waiting for those leases.
+  // The longest lease that the restart or flush is known to have erased. Set when the first acquire
+  // has finished waiting for those leases.
   std::optional<std::chrono::milliseconds> max_erased_lease_;
 
   // Earlier cache generations.

@@ -95,9 +95,9 @@ bool RestartState::is_current(const MetadataSighting& found) const {
 ServerMetadata RestartState::make_metadata(milliseconds longest_known_lease,
                                            const ClockReading& reading, std::int64_t created_at,
                                            std::uint64_t highest_peer_epoch,
-                                           DrawNoise draw_noise) const {
+                                           RandomSource random_source) const {
   ServerMetadata metadata;
-  metadata.id = make_metadata_id(draw_noise(), reading.flushes);
+  metadata.id = make_metadata_id(random_source(), reading.flushes);
 
   // A fencing token consists of the epoch and a CAS id. CAS ids start over when the server
   // restarts, so the epoch must increase.
@@ -111,7 +111,7 @@ ServerMetadata RestartState::make_metadata(milliseconds longest_known_lease,
 }
 
 std::optional<ServerMetadata> RestartState::corrected_metadata(const MetadataSighting& found,
-                                                               DrawNoise draw_noise) const {
+                                                               RandomSource random_source) const {
   const ServerMetadata& metadata = found.metadata;
   ServerMetadata new_metadata = metadata;
   new_metadata.max_lease = std::max({max_lease_, found.lease, metadata.max_lease});
@@ -119,7 +119,7 @@ std::optional<ServerMetadata> RestartState::corrected_metadata(const MetadataSig
   // Metadata that survived a flush needs a new id, or no client would notice that the locks are
   // gone.
   if (predates_last_flush(metadata.id, flushes_)) {
-    new_metadata.id = make_metadata_id(draw_noise(), flushes_);
+    new_metadata.id = make_metadata_id(random_source(), flushes_);
     return new_metadata;
   }
 
