@@ -86,19 +86,20 @@ bool is_tcp(const pollfd& polled) {
   return dynamic_cast<const TcpSocket*>(slot_of(polled.fd).get()) != nullptr;
 }
 
+int count_ready(std::span<pollfd> polled) {
+  for (pollfd& one : polled)
+    one.revents = static_cast<short>(slot_of(one.fd)->events() & (one.events | POLLERR | POLLHUP));
+  return static_cast<int>(
+      std::ranges::count_if(polled, [](pollfd one) { return one.revents != 0; }));
+}
+
 int poll_until(std::span<pollfd> polled, Time deadline) {
   std::array<const void*, 4> files{};
   if (polled.size() > files.size()) fail("a poll() of so many descriptors is not simulated");
   const Time began = now();
   for (bool has_timed_out = false;;) {
-    int ready = 0;
-    for (std::size_t at = 0; at < polled.size(); ++at) {
-      const File& file = *slot_of(polled[at].fd);
-      files[at] = &file;
-      const int events = file.events() & (polled[at].events | POLLERR | POLLHUP);
-      polled[at].revents = static_cast<short>(events);
-      ready += events != 0 ? 1 : 0;
-    }
+    const int ready = count_ready(polled);
+    for (std::size_t at = 0; at < polled.size(); ++at) files[at] = slot_of(polled[at].fd).get();
     if (ready == 0 && has_timed_out && is_schedule_fixed() && std::ranges::any_of(polled, is_tcp))
       running->socket_timeouts.insert({began, now()});
     if (ready > 0 || has_timed_out) return ready;
@@ -235,6 +236,7 @@ int poll(pollfd* polled, nfds_t size, int limit_ms) {
     polled->revents = POLLOUT;
     return 1;
   }
+  if (limit_ms == 0) return count_ready({polled, size});
   return poll_until({polled, size}, limit_ms < 0 ? never : deadline_after(limit_ms * 1ms));
 }
 

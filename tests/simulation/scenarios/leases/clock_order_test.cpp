@@ -6,28 +6,36 @@
 namespace clock_order_test {
 namespace {
 
+constexpr auto stall = 10s;
+
+/// Stalls the renewal thread at a step of the attempt that follows its first failure.
+struct Staller final : mcl::Observer {
+  void on_event(const mcl::Event& event) override {
+    if (event.kind == mcl::EventKind::unavailable && step != 0)
+      sim::stall_at_step(std::exchange(step, 0), stall);
+  }
+
+  int step = 0;
+};
+
 using ClockOrder = HandWritten<sim::Server>;
 
-// Every `cas` loses a race, so the renewal can extend the lease only until the item expires.
+// Every `cas` loses a race against what looks like a delayed renewal, so the entry is renewed but
+// the item is not. The holder may then extend its lease only until the item expires.
 TEST_F(ClockOrder, AStalledRenewalDoesNotOutlastTheItem) {
-  constexpr auto stall = 10s;
-  int step = 0;
-  bool has_failed = false;
-  const auto stall_renewal_thread = [&](const mcl::Event& event) {
-    if (event.kind == mcl::EventKind::unavailable && !std::exchange(has_failed, true))
-      sim::stall_at_step(step, stall);
-  };
-  const mcl::MemcachedClient client(server.address(), {.observer = stall_renewal_thread});
+  const auto staller = std::make_shared<Staller>();
+  const mcl::MemcachedClient client(server.address(), {.observer = staller});
 
-  for (step = 1; step <= 400; ++step) {
+  for (int step = 1; step <= 400; ++step) {
     mcl::Lock lock(client, "key", {.timeout = 30s, .renew = true});
     lock.lock();
     append(" ?" + entry("waiter.1", time_in(3'600)));
-    server.after_command = [&](std::string_view command, std::string_view /*key*/) {
-      if (command == "gets") append(" -absent.1");
+    const std::string id = part("\\+([^:]+):");
+    server.after_command = [&](std::string_view command, std::string_view key) {
+      if (command == "gets" && key.ends_with("key")) append(" =" + id + ":0" + time_in(60));
     };
-    has_failed = false;
-    sim::await([&] { return has_failed; });
+    staller->step = step;
+    sim::await([&] { return staller->step == 0; });
     sim::sleep(stall + 30ms);
 
     const std::chrono::seconds item_ttl(number("mcl2 ([0-9]+)") - server.counted({"time"}));
