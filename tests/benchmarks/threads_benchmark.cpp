@@ -12,6 +12,8 @@
 
 #ifdef WITH_HIREDIS
 #include <hiredis/hiredis.h>
+
+#include "pipelined_redis.hpp"
 #endif
 
 #include "delay_line.hpp"
@@ -85,6 +87,9 @@ Contestant zlocked(int threads, const mcl::MemcachedClient& client) {
 }
 
 #ifdef WITH_HIREDIS
+constexpr const char* unlock_script =
+    "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
+
 void expect(bool is_well) {
   if (!is_well) throw std::runtime_error("a command has failed");
 }
@@ -119,11 +124,18 @@ Contestant redis(int threads, int port) {
   return in_threads("Redis, 8 connections", threads, [pool](const std::string& key) -> Step {
     return [pool, key] {
       pool->ask({"SET", key.c_str(), "token", "NX", "PX", "30000"}, REDIS_REPLY_STATUS);
-      pool->ask({"EVAL",
-                 "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end "
-                 "return 0",
-                 "1", key.c_str(), "token"},
-                REDIS_REPLY_INTEGER);
+      pool->ask({"EVAL", unlock_script, "1", key.c_str(), "token"}, REDIS_REPLY_INTEGER);
+    };
+  });
+}
+
+/// The same commands, with all threads sharing one connection.
+Contestant pipelined_redis(int threads, int port) {
+  const auto connection = std::make_shared<PipelinedRedis>(port);
+  return in_threads("Redis, pipelined", threads, [connection](const std::string& key) -> Step {
+    return [connection, key] {
+      connection->ask(fmt::format("SET {} token NX PX 30000\r\n", key));
+      connection->ask(fmt::format("EVAL \"{}\" 1 {} token\r\n", unlock_script, key));
     };
   });
 }
@@ -174,6 +186,32 @@ void compare_threads(int threads, std::chrono::microseconds delay) {
   compare(fmt::format("{} threads, {} us of delay", threads, delay.count()), all);
 }
 
+void compare_servers(int threads, std::chrono::microseconds delay) {
+  const LocalServer dedicated({"-M", "-F"});
+  const LocalServer stock;
+  std::deque<DelayLine> lines;
+  const auto client_of = [&](const LocalServer& server) {
+    return client_at(delay != 0us ? lines.emplace_back(server.port(), delay).port()
+                                  : server.port());
+  };
+  compare(fmt::format("{} threads, {} us of delay, by server", threads, delay.count()),
+          {wrapped("with_lock, -M -F", threads, client_of(dedicated)),
+           wrapped("with_lock, stock server", threads, client_of(stock))});
+}
+
+#ifdef WITH_HIREDIS
+void compare_with_pipelining(int threads, std::chrono::microseconds delay) {
+  const char* const redis_port = std::getenv("REDIS_PORT");
+  if (redis_port == nullptr) return;
+  const LocalServer server({"-M", "-F"});
+  const DelayLine to_memcached(server.port(), delay);
+  const DelayLine to_redis(std::stoi(redis_port), delay);
+  compare(fmt::format("{} threads, {} us of delay, with pipelining", threads, delay.count()),
+          {pipelined_redis(threads, to_redis.port()),
+           wrapped("with_lock", threads, client_at(to_memcached.port()))});
+}
+#endif
+
 void compare_best_effort(int threads) {
   const LocalServer server({"-M", "-F"});
   const LocalProxy proxy(ProxyKind::twemproxy);
@@ -209,6 +247,13 @@ int main(int argc, char** argv) {
   if (argc > 2) length = std::chrono::milliseconds(std::stoi(argv[2]));
   for (const int threads : {1, 8, 64}) compare_threads(threads, 250us);
   for (const int threads : {1, 8}) compare_threads(threads, 0us);
+  for (const int threads : {1, 16, 120}) {
+    compare_servers(threads, 0us);
+    compare_servers(threads, 5ms);
+#ifdef WITH_HIREDIS
+    compare_with_pipelining(threads, 5ms);
+#endif
+  }
   compare_best_effort(8);
   compare_tls();
 }
