@@ -1,6 +1,7 @@
-// calls with_lock|with_zlock|soft|set|log|KEYS COUNT: makes so many calls for run.sh to measure,
-// and prints how many packets they have sent. A number selects a new set of that many keys. `calls
-// first` prints a line while it holds its first lock. MEMCACHEDLOCK_BEST_EFFORT selects the mode.
+// calls with_lock|with_zlock|soft|stock|set|log|slots|KEYS COUNT: makes so many calls for run.sh to
+// measure, and prints how many packets they have sent. A number selects a new set of that many
+// keys. `calls first` prints a line while it holds its first lock. MEMCACHEDLOCK_BEST_EFFORT
+// selects the mode.
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
@@ -48,6 +49,17 @@ std::string log_of_sixteen() {
   return log;
 }
 
+/// Returns the log of a semaphore with 500 holders, after 125 of them have been replaced.
+std::string log_of_slots() {
+  const auto id = [](int holder) { return std::string(32, 'a') + '.' + std::to_string(holder); };
+  std::string log = "mcl2 1800000600";
+  for (int holder = 0; holder < 625; ++holder) {
+    if (holder >= 500) log += " -" + id(holder - 125);
+    log += " ?" + id(holder) + ":1000:30000:1800000030:0:1800000000000:-:-@worker:12345:12346";
+  }
+  return log;
+}
+
 }  // namespace
 
 // Callgrind counts within this function.
@@ -57,7 +69,9 @@ extern "C" [[gnu::noinline]] void measured(const std::function<void()>& call, in
 
 int main(int argc, char** argv) {
   if (argc < 2) return 2;
-  const LocalServer server({"-M", "-F"});
+  const bool is_stock = argv[1] == std::string("stock");
+  const LocalServer server(is_stock ? std::vector<std::string>{"-M"}
+                                    : std::vector<std::string>{"-M", "-F"});
   constexpr std::chrono::seconds patience{30};
   const mcl::MemcachedClient client(server.address(),
                                     {.connect_timeout = patience,
@@ -73,6 +87,7 @@ int main(int argc, char** argv) {
   if (argc != 3) return 2;
   const auto key = [] { return "pages/42"; };
   const std::string log = log_of_sixteen();
+  const std::string slots = log_of_slots();
   mcl::LockSet set(client, {"a", "b", "c", "d", "e", "f", "g", "h"});
   const auto new_set = [&](int size) {
     return [&client, size] {
@@ -88,12 +103,14 @@ int main(int argc, char** argv) {
       {"100", new_set(100)},
       {"1000", new_set(1'000)},
       {"with_lock", mcl::with_lock(client, key, [] {})},
+      {"stock", mcl::with_lock(client, key, [] {})},
       {"fixed", mcl::with_lock(client, key, [] {}, {.renew = false})},
       {"with_zlock",
        mcl::with_zlock<Conflict>(client, key, [] {}, {.on_unavailable = mcl::OnUnavailable::fail})},
       {"soft", mcl::with_zlock<Conflict>(client, key, [] {})},
       {"set", [&] { const std::lock_guard guard(set); }},
-      {"log", [&] { (void)mcl::detail::Record::parse(log).value(); }}};
+      {"log", [&] { (void)mcl::detail::Record::parse(log).value(); }},
+      {"slots", [&] { (void)mcl::detail::Record::parse(slots).value(); }}};
   const auto& call = calls.at(argv[1]);
   for (int warm_up = 0; warm_up < 5; ++warm_up) call();
   const long before = packets_sent();

@@ -42,7 +42,10 @@ check "instructions of with_lock without renewal" "$(instructions fixed)" 44000
 check "instructions of with_lock" "$(instructions with_lock)" 46500
 check "instructions of with_zlock" "$(instructions with_zlock)" 50000
 check "instructions of with_zlock at its defaults" "$(instructions soft)" 52000
+check "packets of with_lock at a server without -F" "$(packets stock)" 2.2
+check "instructions of with_lock at a server without -F" "$(instructions stock)" 70000
 check "instructions for the log of 16 writers" "$(instructions log)" 50000
+count=20 check "instructions for the log of 500 slots" "$(count=20 instructions slots)" 3600000
 
 # The cost of a key must not grow with the size of its set, except that unlock() of more than 256 keys also reads each record.
 declare -A most_instructions=([100]=43000 [1000]=51000)

@@ -4,7 +4,7 @@
 set -euo pipefail
 seconds=${1:-30}
 cd "$(dirname "$0")/../.."
-kinds=(servers record grant key options duration commands token)
+kinds=(servers record grant key options duration commands token bypass)
 cmake --preset asan >/dev/null
 cmake --build --preset asan --target "${kinds[@]/%/_fuzz}"
 

@@ -1,11 +1,13 @@
 // Interprets a server's responses to `stats` and `stats settings`.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "server_clock.hpp"
 
@@ -14,8 +16,13 @@ namespace memcachedlock::detail {
 /// The response to `stats`, as a map from name to value.
 using Statistics = std::map<std::string, std::string, std::less<>>;
 
+constexpr std::size_t max_statistics = 10'000;  // far more than memcached sends
+
 [[nodiscard]] std::uint64_t count_evictions(const Statistics& stats);
 [[nodiscard]] bool uses_extstore(const Statistics& stats);
+
+/// Whether fill_in_from_statistics() takes a field of the reading from this statistic.
+[[nodiscard]] bool is_part_of_reading(std::string_view name);
 
 /// Sets the fields of `reading` that the server reports. Throws Failure if the server is a proxy or
 /// its clock is unusable.

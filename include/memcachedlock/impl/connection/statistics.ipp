@@ -2,20 +2,35 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <array>
+
 #include "../base/text.hpp"
 #include "../net/environment.hpp"
 #include "error_codes.hpp"
 
 namespace memcachedlock::detail {
 
+namespace {
+
+// With extstore, memcached drops items on disk even if it runs with -M.
+constexpr std::array<std::string_view, 4> eviction_counters{
+    "evictions", "extstore_objects_evicted", "extstore_compact_lost", "extstore_compact_skipped"};
+
+}  // namespace
+
 std::uint64_t count_evictions(const Statistics& stats) {
   std::uint64_t count = 0;
-  // With extstore, memcached drops items on disk even if it runs with -M.
-  for (const char* const name : {"evictions", "extstore_objects_evicted", "extstore_compact_lost",
-                                 "extstore_compact_skipped"}) {
-    if (stats.contains(name)) count += parse_number<std::uint64_t>(stats.at(name)).value_or(0);
+  for (const std::string_view name : eviction_counters) {
+    if (const auto it = stats.find(name); it != stats.end())
+      count += parse_number<std::uint64_t>(it->second).value_or(0);
   }
   return count;
+}
+
+bool is_part_of_reading(std::string_view name) {
+  return name == "time" || name == "uptime" || name == "pid" || name == "cmd_flush" ||
+         std::ranges::contains(eviction_counters, name);
 }
 
 bool uses_extstore(const Statistics& stats) { return stats.contains("extstore_objects_evicted"); }

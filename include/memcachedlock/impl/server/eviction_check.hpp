@@ -8,6 +8,7 @@
 
 #include "../platform/process.hpp"
 #include "clock_reader.hpp"
+#include "record_store.hpp"
 #include "request_sender.hpp"
 #include "single_flight.hpp"
 
@@ -19,8 +20,13 @@ class EvictionCheck {
  public:
   /// Keeps references to its arguments.
   EvictionCheck(const std::string& name, const ClientOptions& options, RequestSender& sender,
-                ClockReader& clock_reader)
-      : name_(name), options_(options), sender_(sender), clock_reader_(clock_reader) {}
+                ClockReader& clock_reader, RecordStore& records, const RoundTripTimes& round_trips)
+      : name_(name),
+        options_(options),
+        sender_(sender),
+        clock_reader_(clock_reader),
+        records_(records),
+        round_trips_(round_trips) {}
 
   /// Returns false if this run of memcached can neither evict items nor be flushed. Always returns
   /// false in best-effort mode, where `incarnation` is 0. Sends no request.
@@ -42,6 +48,8 @@ class EvictionCheck {
   const ClientOptions& options_;
   RequestSender& sender_;
   ClockReader& clock_reader_;
+  RecordStore& records_;
+  const RoundTripTimes& round_trips_;
   PerProcess<SingleFlight> single_flight_;
   // The last incarnation whose settings were read, and the last one that cannot drop locks.
   std::atomic<std::uint64_t> known_incarnation_{0};

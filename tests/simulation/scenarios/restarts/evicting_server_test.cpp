@@ -175,7 +175,9 @@ TEST_F(EvictingServer, DoesNotForgetAFlushAfterALateResponse) {
 }
 
 TEST_F(EvictingServer, GrantsNothingIfItRestartsBeforeTheCheck) {
-  mcl::with_lock(client, key, do_nothing)();
+  const mcl::MemcachedClient binary(list,
+                                    {.protocol = mcl::Protocol::binary});  // checks separately
+  mcl::with_lock(binary, key, do_nothing)();
   sim::sleep(100ms);
   servers[0].host().lag = 100ms;
   const std::jthread restarter([&] {
@@ -183,7 +185,7 @@ TEST_F(EvictingServer, GrantsNothingIfItRestartsBeforeTheCheck) {
     sim::sleep(10ms);
     servers[0].restart();
   });
-  EXPECT_FALSE(mcl::Lock(client, key).try_lock());
+  EXPECT_FALSE(mcl::Lock(binary, key).try_lock());
 }
 
 /// Counts the `stats` requests that one server receives while `action` runs.

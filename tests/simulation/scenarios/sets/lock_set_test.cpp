@@ -66,7 +66,7 @@ TEST_F(Sets, FreeKeysOfOneServerCostOneRoundTripTogether) {
   EXPECT_TRUE(set.extend());
   EXPECT_EQ(recorder->round_trips() - before, 2);
   EXPECT_EQ(set.release(), mcl::Release::released);
-  EXPECT_EQ(recorder->round_trips() - before, 4) << "read, then deleted";
+  EXPECT_EQ(recorder->round_trips() - before, 3);
 }
 
 TEST_F(Sets, ManyKeysCostFewRoundTrips) {
@@ -77,7 +77,7 @@ TEST_F(Sets, ManyKeysCostFewRoundTrips) {
   EXPECT_EQ(recorder->round_trips() - before, 2) << "up to 256 keys in each";
   const int held = recorder->round_trips();
   EXPECT_EQ(set.release(), mcl::Release::released);
-  EXPECT_EQ(recorder->round_trips() - held, 4) << "read, then deleted";
+  EXPECT_EQ(recorder->round_trips() - held, 2);
 }
 
 // Promise: while the set waits for b, it keeps a, and does not keep other clients from c.
