@@ -101,6 +101,19 @@ TEST_P(Bypass, TimesOutWithinAReplyAndThenRecovers) {
   }
 }
 
+TEST_P(Bypass, ReportsABrokenKeyThatItsCutRequestHasNotReached) {
+  mcl::LockSet set = warm_set();
+  for (const std::size_t bytes : {0U, 60U}) {  // before and after the first deletion
+    set.lock();
+    (void)server.ask("delete memcachedlock:c");
+    proxy.arm({.fault = Fault::cut_request, .after = bytes});
+    EXPECT_EQ(set.release(), mcl::Release::lost) << bytes;
+    EXPECT_EQ(set.lost_keys(), std::vector<std::string>{"c"}) << bytes;
+    proxy.heal();
+    warm(set);
+  }
+}
+
 INSTANTIATE_TEST_SUITE_P(, Bypass, testing::Bool(),
                          [](const auto& test) { return test.param ? "Tls" : "Plain"; });
 

@@ -12,6 +12,7 @@
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <limits>
 
 #include "simulator/network.hpp"
 #include "simulator/random.hpp"
@@ -187,6 +188,10 @@ int setsockopt(int descriptor, int level, int name, const void* value,
 }
 
 int getsockopt(int descriptor, int /*level*/, int name, void* value, socklen_t* /*size*/) noexcept {
+  if (name == SO_SNDBUF) {
+    *static_cast<int*>(value) = std::numeric_limits<int>::max();
+    return 0;
+  }
   if (name != SO_ERROR) fail("the socket option {} is not simulated", name);
   *static_cast<int*>(value) = file_as<TcpSocket>(descriptor).take_error();
   return 0;

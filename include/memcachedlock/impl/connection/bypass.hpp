@@ -5,8 +5,8 @@
 // `gets`, because libmemcached reads ahead. Bypass in turn peeks before it reads, and so leaves the
 // response to the `gets` in the socket.
 //
-// If libmemcached takes some of these replies while it waits for room in the socket, Bypass reads
-// an unexpected line in their place. The request then fails, as it does after any other error.
+// libmemcached also reads while it waits for room in the socket, so the request must fit into the
+// send buffer. If a reply is taken nevertheless, Bypass reads an unexpected line and fails.
 #pragma once
 
 #include <array>
