@@ -105,13 +105,25 @@ TEST_P(Bypass, ReportsABrokenKeyThatItsCutRequestHasNotReached) {
   mcl::LockSet set = warm_set();
   for (const std::size_t bytes : {0U, 60U}) {  // before and after the first deletion
     set.lock();
-    (void)server.ask("delete memcachedlock:c");
+    (void)server.ask("delete memcachedlock:a");
     proxy.arm({.fault = Fault::cut_request, .after = bytes});
     EXPECT_EQ(set.release(), mcl::Release::lost) << bytes;
-    EXPECT_EQ(set.lost_keys(), std::vector<std::string>{"c"}) << bytes;
+    EXPECT_EQ(set.lost_keys(), std::vector<std::string>{"a"}) << bytes;
     proxy.heal();
     warm(set);
   }
+}
+
+// The first attempt can run while the retry reads, between any two of its keys.
+TEST_P(Bypass, DeletesInTheOppositeOrderOfItsRead) {
+  mcl::LockSet set = warm_set();
+  set.lock();
+  (void)server.ask("delete memcachedlock:a");
+  proxy.heal();
+  EXPECT_EQ(set.release(), mcl::Release::lost);
+  EXPECT_EQ(set.lost_keys(), std::vector<std::string>{"a"});
+  EXPECT_TRUE(std::regex_search(proxy.requests(), std::regex(":c [^:]*:b [^:]*:a [^:]*:a .*:c ")))
+      << proxy.requests();
 }
 
 INSTANTIATE_TEST_SUITE_P(, Bypass, testing::Bool(),

@@ -5,8 +5,9 @@
 // `gets`, because libmemcached reads ahead. Bypass in turn peeks before it reads, and so leaves the
 // response to the `gets` in the socket.
 //
-// libmemcached also reads while it waits for room in the socket, so the request must fit into the
-// send buffer. If a reply is taken nevertheless, Bypass reads an unexpected line and fails.
+// libmemcached also reads while it waits for room in the socket, so Bypass is used only if the
+// request's writes fit into the send buffer. If a reply is taken nevertheless, Bypass reads an
+// unexpected line and fails.
 #pragma once
 
 #include <array>
