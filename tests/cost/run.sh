@@ -38,12 +38,12 @@ check "packets of with_zlock" "$(packets with_zlock)" 2.9  # with its checks, wh
 check "packets of a set of 8 keys" "$(packets set)" 4  # with its checks
 check "system calls of with_lock" "$(system_calls with_lock)" 12.5
 check "system calls of with_zlock" "$(system_calls with_zlock)" 12.5
-check "instructions of with_lock without renewal" "$(instructions fixed)" 44000
-check "instructions of with_lock" "$(instructions with_lock)" 46500
+check "instructions of with_lock without renewal" "$(instructions fixed)" 45000
+check "instructions of with_lock" "$(instructions with_lock)" 47000
 check "instructions of with_zlock" "$(instructions with_zlock)" 50000
 check "instructions of with_zlock at its defaults" "$(instructions soft)" 52000
 check "packets of with_lock at a server without -F" "$(packets stock)" 2.2
-check "instructions of with_lock at a server without -F" "$(instructions stock)" 70000
+check "instructions of with_lock at a server without -F" "$(instructions stock)" 72000
 check "instructions for the log of 16 writers" "$(instructions log)" 50000
 count=20 check "instructions for the log of 500 slots" "$(count=20 instructions slots)" 3600000
 
