@@ -51,12 +51,13 @@ Clock::time_point KeyLease::held_until() const {
 
 /// Reads the clock before the expiry. Otherwise a thread that stalls between the two reads could
 /// miss a renewal and report a false loss. Once a lease has been seen to be expired, it is lost,
-/// even if a renewal is in flight.
+/// even if a renewal is in flight. Such a renewal still moves the expiry, so the state is read
+/// again.
 Clock::duration KeyLease::time_left() const {
   if (state() != State::held || is_inherited()) return {};
   const auto now = Clock::now();
   const auto until = std::min(held_until(), inner_deadline());
-  if (now < until) return until - now;
+  if (now < until && state() == State::held) return until - now;
   mark_lost();
   return {};
 }

@@ -1,5 +1,4 @@
-// A renewal combines the server's clock with the holder's, and its thread can stall between the two
-// readings.
+// A thread can stall between its readings of two clocks, or of a lease's state and its expiry.
 #include "scenario.hpp"
 #include "support/hand_written.hpp"
 
@@ -43,6 +42,26 @@ TEST_F(ClockOrder, AStalledRenewalDoesNotOutlastTheItem) {
     server.after_command = nullptr;
     (void)lock.release();
     (void)server.ask("delete memcachedlock:key");
+  }
+}
+
+// While remaining() stalls, the lease is given up, and a late renewal then moves its expiry.
+TEST_F(ClockOrder, AStalledReaderSeesNoRenewalOfALostLease) {
+  const mcl::MemcachedClient client(server.address());
+  for (int step = 1; step <= 4; ++step) {
+    mcl::Lock lock(client, "key", {.timeout = 1s, .renew = true});
+    lock.lock();
+    const std::stop_token lost = lock.lost();
+    server.delay_after("cas", 600ms);
+    sim::sleep(500ms);
+
+    const auto before = lock.remaining();
+    sim::stall_at_step(step, 480ms);
+    const auto remaining = lock.remaining();
+    sim::sleep(500ms);
+    EXPECT_TRUE(lost.stop_requested());
+    EXPECT_TRUE(remaining == 0ms || std::chrono::abs(before - remaining) < 5ms) << "step " << step;
+    EXPECT_EQ(lock.release(), mcl::Release::lost);
   }
 }
 
