@@ -383,7 +383,7 @@ TEST_F(Recovery, AnItemThatAFlushOvertakesLowersNoToken) {
   });
   bool has_stalled = false;
   server.after_command = [&](std::string_view command, std::string_view /*key*/) {
-    const bool is_next = command == "gets" && !server.get("memcachedlock:^flushes").empty();
+    const bool is_next = command == "stats" && !server.get("memcachedlock:^flushes").empty();
     if (is_next && !std::exchange(has_stalled, true)) slow.pause(10s);
   };
   sim::sleep(3s);

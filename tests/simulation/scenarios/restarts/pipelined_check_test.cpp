@@ -106,6 +106,21 @@ TEST_F(PipelinedCheck, IsNotTrustedInARetry) {
   holder.kill();
 }
 
+// A longer lease makes the client write the metadata, and with it the flush count.
+TEST_F(PipelinedCheck, SeesAFlushThatOvertakesTheStoredCount) {
+  const sim::Process holder = stalled_holder();
+  bool is_flushed = false;
+  proxy.follow([&](const std::string& request) {
+    if (request.contains("add memcachedlock:^flushes") && !std::exchange(is_flushed, true))
+      server.flush_except("memcachedlock:^server");
+    return "";
+  });
+  (void)mcl::Lock(client, "other", {.timeout = 1min}).try_lock();
+  EXPECT_TRUE(is_flushed);
+  EXPECT_FALSE(lock.try_lock());
+  holder.kill();
+}
+
 TEST_F(PipelinedCheck, LeavesAFlushCheckThatHangsToTheAcquire) {
   server.flush_except("memcachedlock:^server");
   server.after_command = [](std::string_view command, std::string_view key) {
