@@ -308,10 +308,9 @@ TEST(Extstore, IsCheckedWithEachGrantForItemsThatCompactionHasDropped) {
     std::atomic<int> dropped = 0;
     FaultProxy proxy(server.port());
     proxy.follow([&](std::string& request) {
-      if (request != "stats \r\n") return std::string();
-      request.clear();
-      return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n{}", counter,
-                         dropped.load(), server.ask("stats", "END\r\n"));
+      if (request != "stats \r\n" && !request.contains("stats\r\n")) return std::string();
+      return std::format("STAT extstore_objects_evicted 0\r\nSTAT {} {}\r\n", counter,
+                         dropped.load());
     });
     mcl::Lock lock(patient_client(proxy.address(), {.restart_window = {}}), "key");
     lock.lock();
@@ -344,7 +343,8 @@ std::string notes_for(const std::string& version, const std::string& setting,
 }
 
 TEST(DoctorNotes, RecommendDisablingFlushes) {
-  EXPECT_TRUE(contains(notes_for("1.6.18", "flush_enabled yes"), "throughput; start memcached with -F"));
+  EXPECT_TRUE(
+      contains(notes_for("1.6.18", "flush_enabled yes"), "a flush; start memcached with -F"));
   EXPECT_EQ(notes_for("1.6.26", "flush_enabled no"), "");
   EXPECT_EQ(notes_for("1.6.26", "flush_enabled yes", "--best-effort"), "");
 }
