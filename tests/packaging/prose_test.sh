@@ -23,7 +23,7 @@ tests/packaging/links_test.sh . || status=1
 # A test is named `Suite.Test`, and a whole suite `Suite.*`.
 perl -0777 -ne '
   BEGIN {
-    my $tests = `cat tests/*/*_test.cpp tests/simulation/*/*_test.cpp`;
+    my $tests = `cat tests/*/*_test.cpp tests/simulation/*/*_test.cpp tests/simulation/scenarios/*/*_test.cpp`;
     $exists{"$1.$2"} = $exists{"$1.*"} = 1 while $tests =~ /TEST(?:_[FP])?\(\s*(\w+),\s*(\w+)\)/g;
   }
   for my $name (grep { !$exists{$_} } /`([A-Z]\w+\.(?:[A-Z]\w+|\*))(?:\/\w+)?`/g) {
