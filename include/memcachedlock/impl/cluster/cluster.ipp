@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::size_t max_name_length = 100;
+constexpr std::size_t max_server_name_length = 100;
 
 std::unique_ptr<Coordination> make_coordination(std::string_view servers,
                                                 const ClientOptions& options,
@@ -31,7 +31,7 @@ std::unique_ptr<Coordination> make_coordination(std::string_view servers,
 Cluster::Cluster(std::string_view servers, ClientOptions options)
     : options_(std::move(options)),
       membership_tracker_(servers, options_),
-      name_(to_safe_token(membership_tracker_.configured_list().text(), max_name_length)),
+      name_(to_safe_token(membership_tracker_.configured_list().text(), max_server_name_length)),
       coordination_(make_coordination(servers, options_, membership_tracker_)) {}
 
 Server& Cluster::server_at(const ServerAddress& address) {
