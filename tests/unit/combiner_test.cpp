@@ -1,8 +1,9 @@
-// The threads of a failed batch share no exception.
 #include "connection/combiner.hpp"
 
 #include <gtest/gtest.h>
 
+#include <atomic>
+#include <latch>
 #include <thread>
 #include <typeinfo>
 
@@ -14,7 +15,8 @@ namespace {
 using namespace std::chrono_literals;
 
 struct Job {
-  [[nodiscard]] static std::size_t size() { return 1; }
+  std::size_t writes = 1;
+  [[nodiscard]] std::size_t size() const { return writes; }
 };
 
 /// Fails one batch of two jobs with `error`, and returns what their threads have caught.
@@ -71,6 +73,22 @@ TEST(Combiner, GivesEachWaiterItsOwnException) {
   expect_separate_copies(ServerError("wrong", "k", "server"));
   for (const std::exception_ptr& caught : errors_of_batch(std::bad_alloc()))
     EXPECT_THROW(std::rethrow_exception(caught), std::bad_alloc);
+}
+
+TEST(Combiner, SendsAJobThatFitsIntoNoBatchAlthoughOtherThreadsKeepSending) {
+  Combiner<Job, 2> combiner(4);
+  const auto run = [&](Job job, OptimizeFor goal, const auto& on_send) {
+    return combiner.run(job, goal, {Clock::now(), 1h}, [&](std::span<Job* const>) { on_send(); });
+  };
+  std::latch may_finish(1);
+  const std::jthread busy([&] { run({}, OptimizeFor::latency, [&] { may_finish.wait(); }); });
+  EXPECT_TRUE(eventually([&] { return combiner.is_busy(OptimizeFor::throughput); }));
+
+  std::atomic<bool> was_sent = false;
+  const std::jthread large(
+      [&] { run({.writes = 2}, OptimizeFor::throughput, [&] { was_sent = true; }); });
+  EXPECT_TRUE(eventually([&] { return run({}, OptimizeFor::latency, [] {}) && was_sent; }));
+  may_finish.count_down();
 }
 
 }  // namespace
