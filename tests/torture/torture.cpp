@@ -710,7 +710,8 @@ class Nemesis {
         break;
       case 1:
         ++struck_["flushed"];
-        // With memcached 1.6.25 or later, this can admit a second holder (PROTOCOL.md, "Limits").
+        // With memcached 1.6.25 or later, this can admit a second holder (PROTOCOL.md, "Limits of
+        // safety").
         server.ask("flush_all");
         break;
       case 2: {

@@ -48,8 +48,7 @@ bool must_assume_loss(const World& world, const Attempt& hold, Time release_bega
     return true;
 
   // A checked release sends its removal behind its read. If the response is lost, the retry may be
-  // unable to tell that removal from a broken lock (PROTOCOL.md, "A release can report the wrong
-  // result").
+  // unable to tell that removal from a broken lock (PROTOCOL.md, "Limits of safety").
   const auto contends = [&](const Attempt& other) {
     return &other != &hold && other.ended >= hold.entered &&
            std::ranges::any_of(hold.keys, [&](std::size_t key) { return other.has(key); });

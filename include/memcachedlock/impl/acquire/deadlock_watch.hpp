@@ -1,5 +1,12 @@
 // Deadlock detection: finds out whether a thread is waiting for a lock whose holder is, directly or
-// indirectly, waiting for that thread. See PROTOCOL.md, "Rules of deadlocks".
+// indirectly, waiting for that thread. Renewed leases do not expire, so such a wait would never
+// end.
+//
+// While a thread waits without a timeout, a background task writes a *wait edge* for each lock that
+// the thread holds, which names the awaited record. The task then follows the edges of that
+// record's holders (wait_graph.hpp). If a path leads back to one of the thread's own locks, the
+// thread leaves the queue. A fail-open call then runs unlocked, and a fail-closed call throws
+// WouldDeadlock. Edges never grant a lock, so a lost edge costs only time.
 #pragma once
 
 #include <functional>

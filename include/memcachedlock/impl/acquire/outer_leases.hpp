@@ -2,8 +2,7 @@
 // reenter one of them, for example after memcached was restarted.
 //
 // An unexposed lease (spec/renewal_policy.hpp) can be yielded, which means giving it up so that the
-// nested acquire can lock the key from scratch. See PROTOCOL.md, "Rules of growing leases" and
-// "Rules of restarts".
+// nested acquire can lock the key from scratch. See PROTOCOL.md, "Rules of reentry".
 #pragma once
 
 #include "../lease/key_lease.hpp"
@@ -22,7 +21,8 @@ void give_up_if_unexposed(KeyLease& lease);
 
 /// Gives up the owner's leases after memcached was restarted or flushed, so that a nested acquire
 /// can lock their keys again. Keeps any lease that application code has seen, and any held lease
-/// that is needed to preserve the lock order (see can_yield_lease()).
+/// that is needed to preserve the lock order (see can_yield_lease()). A deadlock with a database
+/// row that the enclosing function has locked remains possible.
 void yield_outer_leases(const OwnerId& owner);
 
 /// Keeps the owner's ZLocks from expiring while a nested acquire is delayed by a restart or flush

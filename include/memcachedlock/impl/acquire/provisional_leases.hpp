@@ -1,5 +1,5 @@
 // Extends a provisional lease (spec/renewal_policy.hpp) to its full duration before it is exposed.
-// See PROTOCOL.md, "Rules of growing leases".
+// See PROTOCOL.md, "Rules of reentry".
 #pragma once
 
 #include <memory>
@@ -21,6 +21,8 @@ namespace memcachedlock::detail {
 /// Extends the calling thread's short provisional leases to their full duration before the thread
 /// acquires the fail-closed locks `wanted_locks`. Application code does not see the leases, so they
 /// remain provisional. Each extension is tried once, and background renewal takes over if it fails.
+/// A lost lease is not reacquired, because its new holder may be waiting for a database row that
+/// this thread has locked.
 void extend_provisional_leases(std::span<const SharedSpec> wanted_locks, const WaitContext& wait);
 
 /// Sorts `leases` by key and extends them to their full length. The caller must have called

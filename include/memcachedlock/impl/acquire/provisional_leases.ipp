@@ -61,9 +61,9 @@ bool prepare_lease_for_reentry(const LockSpec& nested_spec,
   return true;
 }
 
-/// Without this extension, a short lease on key A could expire while this thread stalls. Another
-/// client could then take A and wait for the fail-closed lock B, which this thread holds. If this
-/// thread then tried to reenter A, the two would deadlock even though both lock A before B.
+/// Without this extension, a provisional lease on key A could expire while this thread stalls.
+/// Another client could then take A and wait for the fail-closed lock B, which this thread holds.
+/// If this thread then tried to reenter A, the two would deadlock even though both lock A before B.
 void extend_provisional_leases(std::span<const SharedSpec> wanted_locks, const WaitContext& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
   std::erase_if(leases, [&](const auto& lease) {

@@ -1,5 +1,10 @@
-// The wait-for graph of deadlock detection, and how it is stored in memcached. See PROTOCOL.md,
-// "Rules of deadlocks".
+// The wait-for graph of deadlock detection, and how it is stored in memcached. PROTOCOL.md, "Server
+// metadata", has the format of an edge.
+//
+// An edge belongs to an acquisition id and counts only while the record shows that id as a holder,
+// so the edge of a crashed holder is not attributed to its successor. Removing an edge can take a
+// while, so it also counts only while its process has an entry in the awaited record, or that
+// record's queue may be full.
 #pragma once
 
 #include <atomic>

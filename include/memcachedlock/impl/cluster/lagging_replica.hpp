@@ -1,5 +1,6 @@
-// Decides which server of a majority lock, if any, is avoided because it lags far behind the
-// other two (PROTOCOL.md, "Rules of majorities"). The choice never affects mutual exclusion.
+// Decides which server of a majority lock, if any, is avoided because it lags far behind the other
+// two. Clients may avoid different servers, because each still acquires its replicas in rank order,
+// and skipping a server never affects mutual exclusion (PROTOCOL.md, "Rules of majorities").
 #pragma once
 
 #include <algorithm>

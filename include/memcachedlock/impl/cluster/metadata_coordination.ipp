@@ -115,7 +115,7 @@ std::shared_ptr<const ServerMetadata> MetadataCoordination::reconcile_metadata(
 
     // A server list change lets old locks expire by waiting for the longest lease that the metadata
     // records. A longer lease must therefore be recorded on all servers before it is used
-    // (PROTOCOL.md, "Rules of server list changes").
+    // (PROTOCOL.md, "Rules of the server list").
     const auto corrected_metadata = tracker.state().corrected_metadata(
         {*metadata, latest_snapshot.metadata->cas.id, lease, latest_snapshot.incarnation},
         random_bits);

@@ -79,7 +79,8 @@ std::optional<Clock::time_point> Extension::schedule_retry() {
   if (failed_servers.size() != 1 || has_retried_) return std::nullopt;
   const Server& failed = **failed_servers.begin();
 
-  // The wait takes at most half of a lease, so that the caller can still act on an error.
+  // The wait takes at most half of a lease, so that the caller can still act on an error. It also
+  // ends one network timeout after the repair began, so that repeated calls do not each wait.
   std::optional<Substitute> worst;
   auto shortest_lease = std::chrono::milliseconds::max();
   for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {

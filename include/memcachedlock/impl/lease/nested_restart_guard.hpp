@@ -1,5 +1,5 @@
 // Applies the restart guard of a nested lock to an enclosing lease that was acquired with a weaker
-// one (PROTOCOL.md, "Rules of restarts").
+// one (PROTOCOL.md, "Rules of reentry").
 #pragma once
 
 #include <optional>

@@ -1,4 +1,9 @@
 // Lets the keys of a set share their first requests (PROTOCOL.md, "Rules of sets").
+//
+// A set takes a round trip per key while the server list is changing or a node behind a proxy is
+// failing. It also does so if it reenters the keys of a named owner, joins the readers of very hot
+// keys or finds all connections busy, or if it notices a restart whose guard is open or just
+// opening.
 #pragma once
 
 #include <cstddef>

@@ -1,12 +1,18 @@
 // Decides when a call inside an outer transaction waits for its lock. An outer transaction is one
-// that the application has begun and retries itself, and an attempt is one run of it (PROTOCOL.md,
-// "Rules of outer transactions").
+// that the application has begun and retries itself, and an attempt is one run of it. These rules
+// ensure progress rather than safety, because the store protects the data.
+//
+// A call that had to wait for its lock does not run, because the previous holder has probably
+// changed the rows that the transaction has read. It reserves the lock and throws its conflict
+// exception instead.
 //
 // A transaction that waits while it holds locks and database rows can deadlock, so defer_wait()
 // lets only the first call of an attempt wait inline, that is, inside the call. A later call that
 // finds its lock held throws its conflict exception, which aborts the transaction.
 // DeferredWaits::wait() then acquires all keys of the attempt as one set, in the global lock order,
-// and reserves them (keeps them locked) for the next attempt.
+// and reserves them (keeps them locked) for the next attempt. If it acquired only the contended
+// key, each attempt could find a different key locked. A wait is deferred only if the thread has
+// exactly one DeferredWaits.
 //
 // The wait for one contended key goes through these states:
 //

@@ -6,6 +6,9 @@
 // and wait for their turns, even if memcached has recovered. This excludes lock sets and calls that
 // have a time limit, hold another lock or have already waited for a turn. A new call can still
 // overtake a waiter if memcached recovers between its leaving the queue and its request for a turn.
+//
+// A call tries to lock once more only if it has waited for its turn or was displaced from the local
+// queue, so any other call runs unlocked after one failed request.
 #pragma once
 
 #include <cstddef>

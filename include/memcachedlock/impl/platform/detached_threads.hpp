@@ -36,6 +36,7 @@ class DetachedThreads {
   }
 
  private:
+  /// A detached thread cannot be joined, so only /proc shows that it has exited.
   static bool thread_exists(pid_t thread_id) {
     std::array<char, 32> path{};
     return thread_id != 0 &&

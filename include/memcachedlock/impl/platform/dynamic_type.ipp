@@ -1,5 +1,6 @@
 // Compares the dynamic types of objects using the Itanium C++ ABI, which all Linux compilers
-// follow.
+// follow. The code reads the vtable directly, because `typeid` fails to link for a class that was
+// compiled without RTTI.
 #include <cstring>
 #include <typeinfo>
 

@@ -39,6 +39,8 @@ void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
 
 void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { fork_gate_mutex.unlock(); }
 
+/// A thread of the parent may have held the mutex, so a new one is constructed in its place. This
+/// and process_generation() rely on a mutex being plain memory.
 void ForkBlocker::reset_in_child() noexcept {
   new (&fork_gate_mutex) Mutex;
   fork_blocker_count = 0;

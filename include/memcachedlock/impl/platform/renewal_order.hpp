@@ -1,4 +1,6 @@
-// Decides which of the due renewals a thread sends next (PROTOCOL.md, "Rules of leases").
+// Decides which of the due renewals a thread sends next. In FIFO order, a lease of 2 s would expire
+// behind renewals that have 20 s to spare. By earliest deadline alone, a long lease would be
+// renewed only in its last second, so a short outage would lose it.
 #pragma once
 
 #include <algorithm>

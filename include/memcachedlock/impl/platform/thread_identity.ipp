@@ -33,7 +33,8 @@ pthread_key_t thread_data_key() {
   if (key_plus_one != 0) return key_plus_one - 1;
   pin_this_module();
   pthread_key_t new_key{};
-  // This destructor runs after the destructors of the thread's thread_local objects.
+  // This relies on glibc running the key's destructor after those of the thread's thread_local
+  // objects, which may still use locks.
   throw_if_pthread_error(
       pthread_key_create(&new_key, [](void* data) { delete static_cast<ThreadData*>(data); }));
   if (thread_data_key_plus_one.compare_exchange_strong(key_plus_one, new_key + 1)) return new_key;

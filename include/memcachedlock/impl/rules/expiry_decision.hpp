@@ -1,10 +1,14 @@
-// Decides which entries of a record have expired (PROTOCOL.md, "Rules of the queue").
+// Decides which entries of a record have expired (PROTOCOL.md, "Remove" and "Rules of the queue").
 //
 // A holder is removed only after it has stopped relying on its lease, even if it is merely stalled.
 // Either its END has passed by the server's clock, or this process has seen its COUNT unchanged for
 // the entry's lease duration. The holder counts the same lease from before its write was sent, so
 // its own deadline comes first. The removal (`!`) names the COUNT that was read, and therefore has
 // no effect if a renewal overtakes it.
+//
+// A client that was already waiting during the last renewal thus gets a crashed holder's lock at
+// most 300 ms plus 2% of the lease after it expires. END, which is normally up to 4.1 s later,
+// decides for a client that came later, or if the holder had just lengthened its lease.
 //
 // A waiter that is granted the lock must confirm the grant by writing to its entry. Until then it
 // is an unconfirmed holder, which expires at the end of the confirmation grace.

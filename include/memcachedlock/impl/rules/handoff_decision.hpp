@@ -1,5 +1,5 @@
 // Decides whether a holder may pass its lock to the next waiting thread of its process, without
-// releasing it in between (PROTOCOL.md, "Rules of reused entries").
+// releasing it in between (PROTOCOL.md, "Rules of releases" and "Rules of reused entries").
 #pragma once
 
 #include <chrono>

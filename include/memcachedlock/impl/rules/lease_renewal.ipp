@@ -59,7 +59,7 @@ LeaseRenewal::WriteMethod LeaseRenewal::write_method_for_retry(const Entry& entr
   // After a failed rewrite we normally append, but a growing lease gets a second rewrite. Only a
   // rewrite can raise the lease duration stored in the entry, and waiters need that duration to
   // detect a crashed holder before the entry's END. The first rewrite fails whenever a waiter has
-  // joined since our last read (PROTOCOL.md, "Rules of growing leases").
+  // joined since our last read.
   return exceeds_recorded_lease(entry) && ++failed_rewrite_count_ < 2 ? WriteMethod::any
                                                                       : WriteMethod::append;
 }

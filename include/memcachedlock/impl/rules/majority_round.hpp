@@ -21,8 +21,12 @@ using Ranks = std::bitset<max_replicas>;
 /// the attempt has to wait.
 ///
 /// A server that fails, for example by hanging until the network timeout, is skipped, because the
-/// other two can still form a quorum. A replica that another client holds is waited for instead.
-/// An attempt waits only while the round holds no later replica, so clients cannot deadlock.
+/// other two can still form a quorum. A replica that another client holds is waited for instead. An
+/// attempt waits only while the round holds no later replica, so clients cannot deadlock.
+///
+/// The first round leaves out a lagging server. It uses that server after all if the other two
+/// cannot form a quorum, because try_lock() would otherwise fail on a free key, or if its wait at
+/// the last server is overdue or times out.
 ///
 /// A blocked request never reaches on_wait(), so the 500 ms of Wait::overdue do not limit a hung
 /// server. If the second server hangs, the round keeps rank 0 for a whole network timeout. The

@@ -59,9 +59,11 @@ struct MetadataSighting {
 /// A holder that can neither reclaim its lock nor report its lease is certain to be protected only
 /// if that lease is no longer than `restart_window` (PROTOCOL.md, "Limits of safety").
 ///
-/// Both waits start when any client first reached the server after the restart or flush. The
-/// state estimates that moment as the time at which this process first saw the new server metadata,
-/// or as the metadata's creation time if that is provably earlier.
+/// Both waits start when any client first reached the server after the restart or flush. The state
+/// estimates that moment as the time at which this process first saw the new server metadata, or as
+/// the metadata's creation time if that is provably earlier. That time comes from memcached's
+/// coarse clock, so the waits can end up to 5 s later for clients that arrive after the first one,
+/// although the pause never blocks a client for more than 2 s.
 ///
 /// The fencing epoch never decreases. No function allocates memory, except those that return
 /// metadata.

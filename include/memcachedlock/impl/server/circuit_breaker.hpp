@@ -34,7 +34,8 @@ enum class CallerKind {
 /// The circuit breaker of one client for one server. It sends no requests. Thread-safe.
 ///
 /// A failure opens the breaker, and the breaker closes once probes have succeeded for the half-open
-/// period, which is usually zero (see next_half_open_period()).
+/// period, which is usually zero (see next_half_open_period()). If a server fails again soon after
+/// recovering, that period delays locking by up to 1.5 s.
 class CircuitBreaker {
  public:
   enum class State {

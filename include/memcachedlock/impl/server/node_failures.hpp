@@ -1,5 +1,8 @@
-// Confines the failure of one node behind a proxy to the keys on that node (PROTOCOL.md, "Rules of
-// failed nodes").
+// Confines the failure of one node behind a proxy to the keys on that node. These decisions ensure
+// progress rather than safety.
+//
+// A proxy reports a failed node with SERVER_ERROR, which fails only its own request and leaves the
+// circuit breaker closed. The node counts as *hung* if that error is slow, and as *dead* otherwise.
 //
 // The client cannot tell which node stores a key. A request for a key on a hung node blocks its
 // thread for the proxy's whole timeout, and one such key fails every request that contains it. So
@@ -49,7 +52,9 @@ class NodeFailures : public std::enable_shared_from_this<NodeFailures> {
   enum class Verdict { send, wait_for_probe, node_has_failed };
   /// Decides whether a background renewal or removal, which is useless after `needed_by`, may be
   /// sent now. Unless `should_retest` is set, a failed item is probed again only after another item
-  /// has recovered.
+  /// has recovered. A failed release always asks for a retest, or its key would stay locked on a
+  /// recovered node while another node is down. The removals after failed acquires retest only a
+  /// sample, which bounds the rate of probes.
   [[nodiscard]] Verdict decide_background_request(const std::string& item,
                                                   Clock::time_point needed_by,
                                                   bool should_retest = true) noexcept;

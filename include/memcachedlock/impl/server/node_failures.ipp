@@ -168,6 +168,8 @@ bool NodeFailures::is_slow(Clock::duration latency) const noexcept {
 
 bool NodeFailures::needs_confirmation(Clock::duration latency) const noexcept {
   // The limit lies between the pauses under a CPU quota and the recommended timeout of a proxy.
+  // Slower errors always count as a hang, because memcached's built-in proxy also fails quickly for
+  // a while after a node has timed out.
   constexpr milliseconds max_pause{250};
   return is_slow(latency) && latency < max_pause &&
          Clock::now() - latency < fails_fast_until_.load();

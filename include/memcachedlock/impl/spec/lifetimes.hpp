@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 
 /// Returns the TTL of a lock's memcached item when there is one holder and no waiter. This is
 /// normally the lease duration. For a provisional lease, it is the full `timeout`, so that a
-/// stalled holder still finds its entry and can renew it (PROTOCOL.md, "Rules of growing leases").
+/// stalled holder still finds its entry and can renew it.
 std::chrono::milliseconds min_item_ttl(const LockSpec& spec, std::chrono::milliseconds lease);
 
 /// Returns the lifetime for a record whose only entry is starting a lease. The item lives longer if

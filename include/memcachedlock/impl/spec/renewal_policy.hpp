@@ -114,7 +114,7 @@ class RenewalPolicy {
   }
   /// Returns the time beyond which the lease is not renewed. This is the end of
   /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
-  /// length().
+  /// length(). Without that second limit, a hung function would keep its key forever.
   [[nodiscard]] Clock::time_point limit() const noexcept;
   /// Recomputes limit() as if the lease and all its holds had been acquired now.
   void restart_renewal_limit() noexcept;

@@ -5,7 +5,7 @@
 // increases it for a high-latency server. RenewedEntry then renews the lease to next_length()
 // whenever a third of it has elapsed, until limit(). If a renewal is too late, the entry has
 // *lapsed*, and a waiter may remove it. A provisional lease is lost only if a waiter does so.
-// acquire/provisional_leases.hpp extends a short lease before other code relies on it.
+// acquire/provisional_leases.hpp extends a provisional lease before other code relies on it.
 #include "renewal_policy.hpp"
 
 #include <algorithm>
@@ -20,7 +20,7 @@ using std::chrono::milliseconds;
 FirstLease first_lease_of(const ZLockOptions& options, Exposure exposure) noexcept {
   if (options.first_lease.count() > 0) return {options.first_lease};
 
-  // A short lease can expire while the process is stalled. Use one by default only if the options
+  // A first lease can expire while the process is stalled. Use one by default only if the options
   // already let the function run without the lock during an outage. The application then relies on
   // its database to detect conflicting writes, so an early expiry is harmless.
   const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
@@ -74,7 +74,7 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaini
   if (inner.is_fail_open() || inner.has_growing_lease()) return false;
 
   // A nested fail-closed lock normally accepts the outermost lock's lease as it is. However, if the
-  // outer lock is fail-open or started with a short lease, its lease is deliberately short so that
+  // outer lock is fail-open or started with a first lease, its lease is deliberately short so that
   // other writers can overtake a slow one. That lease must be extended if less remains than the
   // nested lock's `timeout`.
   const bool has_full_length_outer_lease = !spec_.is_fail_open() && !spec_.has_growing_lease();

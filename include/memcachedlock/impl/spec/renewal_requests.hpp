@@ -1,5 +1,8 @@
-// Tracks which holds of a lease ask for background renewal, and for how long (PROTOCOL.md, "Rules
-// of renewal").
+// Tracks which holds of a lease ask for background renewal, and for how long.
+//
+// A request ends with its hold, or an inner RLock that has returned would keep a hung with_zlock()
+// call's key locked forever. Each `max_hold` counts from when its hold has all its keys, so that a
+// set's wait cannot use it up, or from the last extend().
 #pragma once
 
 #include <atomic>
@@ -34,7 +37,9 @@ class RenewalRequests {
   /// Returns the time beyond which the lease must not be renewed, or time_point::max().
   [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
   /// Returns when an inner hold that is still active forfeits the lease, or time_point::max(). It
-  /// gets at least one lease duration, because a lease that was granted is never shortened.
+  /// gets at least one lease duration, because a lease that was granted is never shortened. The
+  /// lease is then declared lost, because the outer hold would otherwise renew it for as long as
+  /// the inner one hangs.
   [[nodiscard]] Clock::time_point inner_deadline() const noexcept { return inner_deadline_.load(); }
 
   /// Allocates memory only for a request with a `max_hold`.
