@@ -1,32 +1,32 @@
-/* Direct handoffs (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* Direct handoffs (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * Three clients are queued in the order of their numbers, and client 0 holds the lock. A waiter
- * polls, gives up, or starts: on a poll that shows its grant, or on its predecessor's datagram. A
- * holder may confirm, enter an inner level that sees its token, and finish. Its datagram and its
- * release each arrive at any later time or never, and the datagram may arrive again. A rival removes
- * a holder whose lease or confirmation grace is over, along with the inactive waiters. Time passes
- * in ticks between any two steps.
+ * Three clients are queued in the order of their numbers, and client 0 holds the lock. A waiter polls, gives up, or
+ * starts with a short lease, either on a poll that shows its grant or on its predecessor's datagram. A holder may
+ * confirm, expose its token to an inner lock, and finish. Its datagram and its release each arrive at any later
+ * time or never, and the datagram may be duplicated. A competing client (`rival`) removes a holder whose lease or
+ * confirmation grace has expired, along with the waiters that are presumed dead. Time passes in ticks between any
+ * two steps.
  *
- * With MOVE, the server list changes at any time, after which another server grants the lock once
- * a lease has passed. With EPOCH, the fencing epoch rises at any time.
+ * With MOVE, the server list changes at any time, after which another server grants the lock once a lease duration
+ * has passed. With EPOCH, the fencing epoch rises at any time.
  *
  * Assertions check:
  * - No two clients rely on the lock at once, and they start in the order of the queue.
  * - A confirmation fails only if the lease has expired.
- * - Each inner level gets a higher token than the one before it.
+ * - Each inner lock gets a higher token than the one before it.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   ANY_SENDER    a waiter that accepts the datagram of any entry
- *   FROM_WAITER   a waiter that sends the datagram when it gives up
- *   BEFORE_END    a holder that sends the datagram while it is working
- *   NOT_ALONE     a reader or a member of a named owner that sends the datagram
- *   GIVEN_UP      a waiter that accepts the datagram after it has given up
- *   FROM_MESSAGE  a lease that counts from the datagram
- *   FROM_POLL     a lease that ignores the removal of inactive waiters
- *   KEEP_AHEAD    a confirmation that leaves the finished entries in the record
- *   EARLY_TOKEN   a token from the last read before the handoff
- *   OLD_METADATA  with MOVE: a handoff although the last poll showed other metadata
- *   ANY_EPOCH     with EPOCH: a handoff from a holder with another fencing epoch
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   FROM_WAITER   N1  A waiter offers a handoff when it gives up.
+ *   BEFORE_END    N1  A holder offers a handoff while it is still working.
+ *   NOT_ALONE     N1  A reader or a member of a named owner offers a handoff.
+ *   ANY_SENDER    N2  A waiter accepts the offer of any entry.
+ *   GIVEN_UP      N2  A client accepts an offer after it has stopped waiting.
+ *   OLD_METADATA  N2  A waiter accepts an offer although its last poll showed other metadata (with MOVE).
+ *   ANY_EPOCH     N2  A waiter accepts an offer with another fencing epoch (with EPOCH).
+ *   FROM_MESSAGE  N3  The short lease is measured from the datagram, which also violates H1.
+ *   FROM_POLL     N3  The short lease is measured only from the last poll, and not from the last write.
+ *   KEEP_AHEAD    N4  The confirmation does not remove the entries that were ahead.
+ *   EARLY_TOKEN   N4  The token comes from the last read before the handoff.
  */
 
 #define CLIENTS 3
@@ -36,13 +36,13 @@
 bool is_in[CLIENTS] = true;
 bool is_confirmed[CLIENTS];
 byte cas = 1;
-byte left = LEASE;     /* ticks until the rival may remove the first entry */
-byte awake[CLIENTS];   /* ticks until a waiter that writes nothing counts as inactive */
-bool is_moving;
-byte move_left = LEASE;
-byte epoch = 1;
+byte left = LEASE;     /* ticks until the competing client may remove the first entry */
+byte awake[CLIENTS];   /* ticks until a waiter that writes nothing is presumed dead */
+bool is_moving; /* a server list change has begun */
+byte move_left = LEASE; /* ticks until the new home server grants the lock */
+byte epoch = 1; /* the fencing epoch */
 
-/* Under way */
+/* The datagrams that offer a handoff, and the releases, while they are in flight */
 bool has_said[CLIENTS];
 byte said_epoch[CLIENTS] = 1;
 bool is_releasing[CLIENTS];
@@ -137,7 +137,7 @@ proctype client(byte me) {
   atomic { announce() }
 #endif
   if
-  :: atomic { lease[me] > 0 && !is_moving -> /* confirms, and enters an inner level */
+  :: atomic { lease[me] > 0 && !is_moving -> /* confirms, and exposes its token to an inner lock */
 #ifndef KEEP_AHEAD
        if
        :: is_direct && me == 2 -> erase(0); erase(1)

@@ -1,15 +1,15 @@
-/* Fencing epochs in a crash loop (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* Fencing epochs in a crash loop (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * memcached is restarted or flushed at any time, always with the same process id. It reports whole
- * seconds. Its clock starts at its host's time rounded down, advances at least every 1.25 s, and
- * leads by less than 1 s. A new client derives the epoch from that clock and from its own wall
- * clock, which may show any time. A tick is a quarter of a second.
+ * memcached is restarted or flushed at any time, always with the same process id. It reports whole seconds. Its
+ * clock starts at its host's time rounded down, advances at least every 1.25 s, and leads by less than 1 s. A new
+ * client derives the fencing epoch from that clock and from its own wall clock, which may show any time. A tick is
+ * a quarter of a second.
  *
- * The assertion checks that the tokens of each generation have a higher epoch than all earlier ones.
+ * The assertion checks that the tokens of each cache generation have a higher fencing epoch than all earlier ones.
  *
- * Each of these names breaks the protocol when defined, and spin finds the error:
- *   NO_PAUSE     a token is issued as soon as the metadata exists
- *   SHORT_PAUSE  the pause lasts 1.5 s
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   NO_PAUSE     T2  A token is issued as soon as the metadata exists.
+ *   SHORT_PAUSE  T2  The restart pause lasts only 1.5 s.
  */
 
 #define SECOND 4
@@ -28,8 +28,8 @@ byte clock = 1;     /* the second that the server reports */
 byte unchanged;     /* ticks since it last advanced */
 byte epoch;         /* twice the second plus the part from the client's clock, or 0 without metadata */
 byte age;           /* of the metadata, up to PAUSE */
-bool has_issued;    /* a token in this generation */
-byte highest;       /* the epoch of the last token */
+bool has_issued;    /* a token in this cache generation */
+byte highest;       /* the fencing epoch of the last token */
 
 inline erase() { epoch = 0; age = 0; has_issued = false }
 

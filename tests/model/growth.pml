@@ -1,39 +1,40 @@
-/* The rules of growing leases (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* Growing leases and reentry (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * A soft writer has a hidden first lease, from its own request or from the datagram of a grant. The
- * background renews that lease any number of times, and two strict levels may enter it side by side.
- * A write may be refused, or stay unanswered and arrive later or never. A rival removes the expired
- * entry, holds the key, and releases it. Time passes in ticks between any two steps, so each thread
- * may stall or die anywhere. With VISIBLE, the program has set `first_lease`. With STRICT, the holder
- * is a strict waiter that is notified of its grant. The properties are listed above `observer`.
+ * A fail-open writer has a provisional first lease, from its own request or from the datagram of a grant. The
+ * background thread renews that lease any number of times, and two fail-closed inner locks may reenter it
+ * concurrently. A write may be rejected, or stay unacknowledged and arrive later or never. A competing client
+ * (`rival`) removes the expired entry, holds the key, and releases it. Time passes in ticks between any two steps,
+ * so each thread may stall or crash anywhere. The properties are listed above `observer`.
  *
- * COUNT is left to watch.pml: here each write voids a `!` that is on its way, and the holder knows
- * from an answer whether its write was stored. The record of a granted waiter is assumed to live as
- * long as that of a new holder. With CROWDED, any renewal may be a `=`, as after two refused rewrites.
- * A dead writer may then stay until its END, but all other properties hold.
+ * With VISIBLE, the application has set `first_lease` and the lease is exposed. With STRICT, the holder is a
+ * fail-closed waiter that is notified of its grant. With CROWDED, any renewal may be a `=`, as after two failed
+ * rewrites. A crashed writer may then stay until its END, but all other properties hold.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   GROW_BY_WORD   a lease that grows by `=`, which does not raise LEASE_MS
- *   NO_LIMIT       a lease that grows beyond its `timeout`
- *   NO_RESUME      a hidden lease that is lost when it lapses
- *   SHORT_ITEM     a record that lives only for the term of a hidden lease
- *   RESUME_BY_ADD  a renewal that writes a missing entry again
- *   RESUME_SEEN    a visible lease that outlasts a lapse; needs VISIBLE, because a revealed lease
- *                  does not lapse before the limit
- *   BLIND_RELEASE  a release during a lapse that does not read its answer
- *   NO_EXTEND      a strict level that enters without an extension
- *   REVEAL_FIRST   a lease that is revealed before its extension is answered
- *   KEEP_GROWING   a lease that still grows when that extension is sent
- *   NO_CONFIRM     a strict waiter that works before it confirms; needs STRICT
+ * COUNT is left to watch.pml. Here, each write cancels any `!` in flight, and a response tells the holder whether its
+ * write was stored. The record of a granted waiter is assumed to live as long as the record of a new holder.
  *
- * With REACH, spin must find a run that resumes a lapsed lease, and later reveals and enters it.
+ * Spin finds an error in each variant. The second column names the rule of the specification that it omits, if any:
+ *   GROW_BY_WORD       A lease grows by a `=` op, which does not raise LEASE_MS.
+ *   NO_LIMIT           A lease grows beyond its `timeout`.
+ *   NO_RESUME          A provisional lease is lost as soon as it expires.
+ *   SHORT_ITEM         The record lives only as long as the provisional lease.
+ *   RESUME_BY_ADD  P2  A renewal writes a missing entry again.
+ *   RESUME_SEEN    P2  An exposed lease is resumed after it has expired. This needs VISIBLE, because a lease that
+ *                      an inner lock has exposed does not expire before its `timeout`.
+ *   BLIND_RELEASE  P2  The release of an expired provisional lease does not read its response.
+ *   NO_EXTEND      X1  An inner lock reenters without extending the lease.
+ *   REVEAL_FIRST   X1  A lease is exposed before the response to its extension.
+ *   KEEP_GROWING   X1  That extension asks only for the next step of growth instead of the full `timeout`.
+ *   NO_CONFIRM     Q1  A fail-closed waiter works before it confirms (with STRICT).
+ *
+ * With REACH, Spin must find a run that resumes an expired lease, and later exposes and reenters it.
  */
 
 #ifndef TIMEOUT
 #define TIMEOUT 4
 #endif
 #ifndef LATE
-#define LATE 1 /* how many unanswered writes may be on their way at once */
+#define LATE 1 /* how many unacknowledged writes may be in flight at once */
 #endif
 
 #define FIRST 1 /* the first lease */
@@ -45,10 +46,10 @@
 #define COUNT_DOWN(time) time = MAX(time, 1) - 1
 #define SENT writes[LATE]
 
-#define IS_HIDDEN (stage == hidden_growing || stage == widened)
+#define IS_HIDDEN (stage == hidden_growing || stage == widened) /* the lease is provisional */
 #define IS_GROWING (stage == hidden_growing || stage == growing)
 #define TO_LIMIT (TIMEOUT - MIN(age, TIMEOUT))
-#define NEXT_TERM (IS_GROWING -> MIN(TIMEOUT, MAX(2 * age, FIRST)) : TIMEOUT)
+#define NEXT_TERM (IS_GROWING -> MIN(TIMEOUT, MAX(2 * age, FIRST)) : TIMEOUT) /* the duration of the next lease */
 #define IS_HELD (!is_lost && (left > 0 || IS_RESUMABLE && TO_LIMIT > 0))
 #define IS_EXPIRED (entry.confirmed -> entry.to_end == 0 || IS_WATCHED_OUT : entry.silent >= GRACE)
 #define IS_WATCHED_OUT (entry.bounded && entry.silent >= entry.lease)
@@ -87,16 +88,17 @@
 #define RELEASE_READS (left == 0)
 #endif
 
-/* Combinations of the flags in spec/renewal_policy.hpp: `widened` is hidden but no longer growing.
- * `provisional` is a whole lease that no answer has confirmed yet, which the code recognizes by
- * the time left. */
+/* The stages combine the flags in spec/renewal_policy.hpp. In `hidden_growing` and `widened`, the lease is
+ * provisional, and in `widened` it has stopped growing because an inner lock is extending it. `growing` is an
+ * exposed first lease, and `whole` is a lease of the full `timeout`. Despite its name, the stage `provisional` is
+ * a full lease for which no response has arrived yet, which the code recognizes by the time left. */
 mtype = { hidden_growing, widened, growing, provisional, whole };
-mtype = { word, rewrite, stored };
+mtype = { word, rewrite, stored }; /* word: an appended op */
 mtype = { waits, holds, has_released };
 
 typedef Entry {
   byte lease;  /* LEASE_MS, in ticks */
-  byte term;   /* the longest lease that was written, which a word does not show */
+  byte term;   /* the longest lease that was written, which a `=` does not show */
   byte to_end; /* ticks until END */
   byte silent; /* ticks since COUNT last rose, or since the grant */
   bool bounded;
@@ -104,7 +106,7 @@ typedef Entry {
 }
 
 typedef Write {
-  mtype kind; /* 0 if it is refused */
+  mtype kind; /* 0 if it is rejected */
   byte term;
   byte to_end
 }
@@ -118,17 +120,17 @@ Write writes[LATE + 1];
 /* The holder */
 mtype stage;
 byte age;          /* ticks since the acquire was sent, or since the grant */
-byte left = FIRST; /* ticks until the lease lapses */
+byte left = FIRST; /* ticks until the lease expires */
 bool is_busy;      /* the mutex of the entry, which each request holds */
 bool is_lost;
-bool has_given_up; /* a strict level could not extend the hidden lease, and has ended it */
+bool has_given_up; /* an inner lock could not extend the provisional lease, and has ended it */
 
 /* What the properties need to know */
 mtype rival_state = waits;
-byte levels;        /* how many strict acquires have begun */
-byte to_timeout[2]; /* ticks until `timeout` is over, from the beginning of each */
-byte promised;      /* ticks for which strict code counts on the lock */
-bool is_seen;       /* code can ask whether the lease is held */
+byte levels;        /* how many fail-closed acquires have begun */
+byte to_timeout[2]; /* ticks until the `timeout` of each has elapsed */
+byte promised;      /* ticks for which fail-closed code relies on the lock */
+bool is_seen;       /* the lease is exposed */
 #ifdef REACH
 bool was_resumed;
 #endif
@@ -184,7 +186,7 @@ inline carry_out(write) {
   change_cas_id()
 }
 
-/* A word can't move EXPIRY, so it serves only if the record lives long enough. */
+/* A `=` cannot move EXPIRY, so it suffices only if the record lives long enough. */
 inline send() {
   is_busy = true;
   SENT.to_end = SENT.term + SLACK;
@@ -194,7 +196,7 @@ inline send() {
   fi
 }
 
-/* The answer to a stored write may be so late that the entry has been removed since. */
+/* The response to a stored write may be so late that the entry has been removed since. */
 inline receive(is_renewed) {
   if
   :: SENT.kind == stored && IS_HELD ->
@@ -204,8 +206,8 @@ inline receive(is_renewed) {
      left = MAX(SENT.to_end - SLACK, 0);
      is_renewed = true
   :: !is_there -> is_lost = true
-  :: true /* the write is refused or lost, or its answer is lost */
-  :: SENT.kind == word || SENT.kind == rewrite -> /* the write is still on its way */
+  :: true /* the write is rejected or lost, or its response is lost */
+  :: SENT.kind == word || SENT.kind == rewrite -> /* the write is still in flight */
      d_step {
        for (i : 0 .. LATE - 1) {
          writes[i].kind = writes[i + 1].kind;
@@ -219,6 +221,7 @@ inline receive(is_renewed) {
   is_busy = false
 }
 
+/* Stops the growth, so that the next renewal extends the lease to the full `timeout`. */
 inline widen() {
 #ifdef KEEP_GROWING
   skip
@@ -227,7 +230,7 @@ inline widen() {
 #endif
 }
 
-/* The holder's fencing token is that of its acquire, so any token of the rival is higher. */
+/* The holder's fencing token comes from its acquire, so any token of the competing client is higher. */
 #define HAS_HIGHEST_TOKEN (rival_state == waits)
 
 inline enter(ticks) {
@@ -252,7 +255,7 @@ proctype background() {
   od
 }
 
-/* A level that finds the lease whole shares the `timeout` of the first strict level. */
+/* A fail-closed inner lock. If it finds a full lease, it shares the `timeout` of the first inner lock. */
 proctype level(byte at) {
   bool is_extended;
   atomic {
@@ -276,7 +279,7 @@ proctype level(byte at) {
     if
     :: is_extended && IS_HELD -> stage = whole; enter(to_timeout[at])
     :: !is_extended && IS_HIDDEN -> is_lost = true; has_given_up = true
-    :: true /* the level throws, or has only widened the lease before it locks another key */
+    :: true /* the inner lock throws, or the lease was only extended in order to lock another key */
     fi;
     is_extended = false;
     to_timeout[at] = (at == 0 -> to_timeout[at] : 0)
@@ -284,6 +287,7 @@ proctype level(byte at) {
 done:
 }
 
+/* A fail-closed waiter. */
 proctype strict_waiter() {
   bool is_confirmed;
   to_timeout[0] = TIMEOUT;
@@ -297,7 +301,7 @@ proctype strict_waiter() {
   atomic { IS_HELD -> stage = whole; enter(to_timeout[0]) }
 }
 
-/* The rival may have watched since the last write. A late `!` is a later step. */
+/* The competing client may have watched the entry since the last write. A delayed `!` is a later step. */
 proctype rival() {
   d_step { !is_there || IS_EXPIRED -> erase(); rival_state = holds }
   rival_state = has_released
@@ -343,17 +347,17 @@ proctype clock() {
   od
 }
 
-/* The rival can pass a writer that has been silent for its term. */
+/* The competing client can remove a writer that has written nothing for the duration of its lease. */
 #define PASSES_DEAD (!is_there || entry.silent < entry.term || IS_EXPIRED)
-/* The rival can pass a writer at the END of its `timeout`, unless a strict level has extended that. */
+/* It can remove a hung writer at the END of its `timeout`, unless an inner lock has extended the lease. */
 #define PASSES_HANGING (!is_there || levels > 0 || age < TIMEOUT + SLACK || IS_EXPIRED)
-/* Before the limit, a hidden lease is lost only to the rival, or by an extension that fails. */
+/* Before its `timeout`, a provisional lease is lost only to the competing client or by a failed extension. */
 #define OUTLASTS_STALL (!IS_HIDDEN || TO_LIMIT == 0 || IS_HELD || rival_state != waits || has_given_up)
-/* Code that can see the lease does not find it held while the rival holds the key. */
+/* An exposed lease is not reported as held while the competing client holds the key. */
 #define IS_ALONE_IF_SEEN (!is_seen || !IS_HELD || rival_state != holds)
-/* Strict code is the only holder for its `timeout`. */
+/* A fail-closed lock is the only holder for its `timeout`. */
 #define IS_ALONE_FOR_TIMEOUT (promised == 0 || rival_state != holds)
-/* If the rival has had the key, a release that begins now does not report success. */
+/* If the competing client has held the key, a release that begins now does not report success. */
 #define REPORTS_LOSS (rival_state == waits || !IS_HELD || RELEASE_READS && !is_there)
 
 proctype observer() {
@@ -393,7 +397,7 @@ init {
     set_entry(FIRST, FIRST + SLACK);
     if
     :: true
-    :: entry.confirmed = false; left = GRACE /* the writer begins on a datagram */
+    :: entry.confirmed = false; left = GRACE /* the writer takes a short lease */
     fi;
     run background();
     run level(0);

@@ -1,40 +1,39 @@
-/* The lock protocol of src/PROTOCOL.md as a model, checked exhaustively by spin (run.sh).
+/* A lock without a queue (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * One key on one server. CLIENTS clients try to acquire it, ATTEMPTS times each. Time passes in
- * ticks between any two steps, so a step may take any time. That models a client that stalls or
- * dies, a late message, and a holder that works on after its lease. Besides, FAULTS times in all,
- * a request or a reply is lost, or the server restarts or is flushed. The server may also expire an
- * item up to a tick early, which does not count as a fault. With STOPS it may be stopped. It then
- * serves requests by a clock that is behind, until it sets that clock again.
+ * CLIENTS clients try to acquire one key on one server, ATTEMPTS times each. Time passes in ticks between any two
+ * steps, which models a client that stalls or crashes, a delayed message, and a holder that keeps working after its
+ * lease. In addition, up to FAULTS times, a request or a response is lost, or the server is restarted or flushed.
+ * The server may also expire a record up to one tick early, which does not count as a fault. With STOPS, it may be
+ * suspended, and then serves requests by an outdated clock until it updates that clock.
  *
- * A client does not wait for the answer to its release. The removal may come late, be lost, or be
- * refused because a waiter has joined the queue (see log.pml). So the client checks later whether
- * its entry is still there, unless it has died.
+ * A client does not wait for the response to its release. The deletion may be delayed, be lost, or fail because a
+ * waiter has joined the queue (see log.pml). Unless it has crashed, the client therefore checks later whether its
+ * entry still exists.
  *
  * Assertions check:
- * - Within its lease a holder is the only one, and there was no other since it acquired the lock.
- * - A removal frees neither another client's lock, nor a later one of the same client.
- * - Fencing tokens rise.
- * - A store that compares them accepts no write after that of a later holder.
+ * - Within its lease, a holder is the only one, and there has been no other since it acquired the lock.
+ * - A release frees neither another client's lock nor a later lock of the same client.
+ * - Fencing tokens increase.
+ * - A store that compares tokens accepts no write after a write of a later holder.
  *
- * With LIVE, every client that keeps trying acquires the lock in the end. Answers that arrive are
- * in time then, and deaths count as faults. With ENDLESS as well, no item expires and no client
- * dies, so that the end of a lease can't hide an entry that was left behind.
+ * With LIVE, every client that keeps trying eventually acquires the lock. Responses that arrive are then on time,
+ * and crashes count as faults. With ENDLESS as well, no record expires and no client crashes, so that the expiry of
+ * a lease cannot hide an entry that was left behind.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   PLAIN_DELETE   release by delete, not by compare-and-delete
- *   GET_THEN_ADD   read whether the key is free, then set it
- *   SHORT_TTL      a TTL without the extra tick for the server's rounding
- *   RELATIVE_TTL   with STOPS: a TTL reckoned from the server's clock as it stands
- *   FROM_REPLY     the lease counted from the reply, not from before the request
- *   NO_GUARD       no restart guard
- *   NO_CHECK       a holder that goes on without checking whether its lease has run out
- *   NO_EPOCH       tokens of the CAS id alone
- *   STALE_CAS      a CAS id from before a restart used after it
- *   NO_FENCING     a store that does not compare tokens
- *   NO_CLEANUP     with LIVE and ENDLESS: nothing cleans up after a lost reply
- *   NO_LOOK        with LIVE and ENDLESS: no client checks whether a release was carried out
- *   LATE_ENTRY     a holder that enters again after a restart, though its lease is over
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   PLAIN_DELETE  D1  A release uses `delete` instead of `cas`.
+ *   GET_THEN_ADD  R1  An acquire reads whether the key is free, and then sets it.
+ *   SHORT_TTL     L2  The expiry time lacks the extra tick for the lag of the server's clock.
+ *   RELATIVE_TTL  L2  The server adds a TTL to its outdated clock (with STOPS).
+ *   FROM_REPLY    L1  The lease is measured from the response instead of from before the request.
+ *   NO_GUARD      G1  There is no restart guard.
+ *   NO_CHECK      L5  A holder works without checking whether its lease has expired.
+ *   NO_EPOCH      T1  A token consists of the CAS id alone, without the fencing epoch.
+ *   STALE_CAS     D2  A CAS id from before a restart is used after it.
+ *   NO_FENCING    T6  The store does not compare tokens.
+ *   NO_CLEANUP    D3  An entry is not removed after an unacknowledged acquire (with LIVE and ENDLESS).
+ *   NO_LOOK       D3  No client reads the record to check that its release was executed (with LIVE and ENDLESS).
+ *   LATE_ENTRY    G5  A holder relies on a reclaim or renewal whose response arrives after its lease has expired.
  */
 
 #ifndef CLIENTS
@@ -54,16 +53,17 @@
 #define TTL (LEASE + 1)
 #endif
 
-/* The server. An item has an owner (the number of an acquisition), a CAS id, and ticks left. */
+/* The server. The record (`item`) has an owner, which is an acquisition id, a CAS id and the ticks until it
+ * expires. */
 byte item_owner, item_cas, item_left, last_cas;
 bool item_leaving; /* its owner has released it, and will check that it is gone */
-byte epoch = 1; /* what the epoch item says; 0: there is none */
-byte wall = 1;  /* rises with each epoch item that is made, as a wall clock does */
-byte life;      /* how often it has restarted: connections notice */
+byte epoch = 1; /* the fencing epoch, which also identifies the cache generation; 0 without metadata */
+byte wall = 1;  /* rises whenever the metadata is created, as a wall clock does */
+byte life;      /* the incarnation; no connection survives a change */
 #ifdef STOPS
-bool stopped; /* it answers no request */
-bool late;    /* its clock stands still: also for a while after it goes on */
-byte lag;     /* by so many ticks; more than TTL make no difference */
+bool stopped; /* it is suspended, and responds to no request */
+bool late;    /* its clock is frozen, which lasts for a while after it resumes */
+byte lag;     /* of that clock, in ticks; more than TTL makes no difference */
 #define SERVED !stopped
 #else
 #define SERVED true
@@ -74,13 +74,13 @@ byte lag;     /* by so many ticks; more than TTL make no difference */
 #define FULL_TTL TTL
 #endif
 
-/* The clients, as far as time changes them. */
-byte lease[CLIENTS];           /* ticks left to a holder; 0: none */
+/* The clients' timers */
+byte lease[CLIENTS];           /* ticks left of a holder's lease, or 0 */
 byte elapsed[CLIENTS] = LEASE; /* ticks since a request was sent, up to LEASE */
 byte guard[CLIENTS];           /* ticks left of the restart guard */
-byte known[CLIENTS];           /* the epoch last seen; 0: none yet */
+byte known[CLIENTS];           /* the fencing epoch last seen, or 0 */
 
-/* A removal on its way: of which acquisition, by which CAS id, learned in which life. */
+/* A release in flight: its acquisition id, its CAS id, and the incarnation in which that was read. */
 byte sent, sent_cas, sent_life;
 
 /* What the assertions check. */
@@ -108,8 +108,8 @@ inline store_item(by) {
   item_left = FULL_TTL
 }
 
-/* The epoch comes back with each reply; a client that finds none makes one. A new epoch closes the
- * restart guard of clients that knew another. */
+/* Each response includes the metadata, which the client creates if it is missing. A new cache generation starts
+ * the client's restart guard. */
 inline see_epoch() {
   if
   :: epoch == 0 -> wall++; epoch = wall; last_cas++
@@ -125,7 +125,7 @@ inline see_epoch() {
   fi
 }
 
-/* Marks the entry of `me`, if it is there, for the later check. */
+/* Marks the entry of `me`, if it exists, for the later read that checks the release. */
 inline look_later() {
   if
   :: item_owner == me -> item_leaving = true
@@ -133,7 +133,7 @@ inline look_later() {
   fi
 }
 
-/* Sends the removal, and does not wait. An earlier removal that is still on its way is lost. */
+/* Sends the release without waiting for a response. An earlier release that is still in flight is lost. */
 inline release() {
   sent = me;
   sent_cas = cas;
@@ -159,13 +159,13 @@ active [CLIENTS] proctype client() {
   byte me, cas, cas_life, my_epoch;
   byte token_epoch, token_cas;
   byte other;
-  bool answered, free;
+  bool answered, free; /* answered: the response has arrived */
   known[i] = 1;
 
   do
 #ifndef LIVE
   :: attempts == ATTEMPTS -> break
-  :: attempts < ATTEMPTS && guard[i] == 0 -> /* acquire: add and gets in one message */
+  :: attempts < ATTEMPTS && guard[i] == 0 -> /* acquire: `add` and `gets` in one request */
      attempts++;
 #else
   :: guard[i] == 0 ->
@@ -192,7 +192,7 @@ active [CLIENTS] proctype client() {
 #ifdef LIVE
      :: atomic { item_owner != 0 && faults == FAULTS -> skip } /* contended: nothing changes */
 #endif
-     :: atomic { /* it arrives */
+     :: atomic { /* the request arrives */
           SERVED;
           if
           :: item_owner == 0 -> owners++; me = owners; store_item(me)
@@ -211,7 +211,7 @@ active [CLIENTS] proctype client() {
              ;
              free = (cas != 0 && guard[i] == 0)
 #endif
-          :: faults < FAULTS -> faults++ /* the reply is lost */
+          :: faults < FAULTS -> faults++ /* the response is lost */
           fi
         }
      :: atomic { faults < FAULTS -> faults++ } /* the request is lost */
@@ -223,8 +223,8 @@ active [CLIENTS] proctype client() {
 
      if
      :: answered && cas == 0 -> skip /* another client holds it */
-     :: !answered && me == 0 -> skip /* it never arrived, or found another's */
-     :: !answered && me != 0 -> /* unanswered: cleaned up in the background */
+     :: !answered && me == 0 -> skip /* the request never arrived, or found another client's record */
+     :: !answered && me != 0 -> /* unacknowledged, so the entry is removed in the background */
 #ifndef NO_CLEANUP
         d_step { look_later() }
 #else
@@ -234,14 +234,14 @@ active [CLIENTS] proctype client() {
 #ifdef LIVE
         if
 #ifndef ENDLESS
-        :: free && faults < FAULTS -> faults++; break /* dies, and its removal is lost */
+        :: free && faults < FAULTS -> faults++; break /* crashes, and its release is lost */
 #endif
         :: d_step { free -> release() }; break /* was granted the lock */
-        :: d_step { !free -> release() }       /* guarded: taken back */
+        :: d_step { !free -> release() }       /* the restart guard is running, so it releases */
         fi
 #else
-        if /* the reply is read */
-        :: d_step { guard[i] > 0 || elapsed[i] == LEASE -> release() } /* too late, or guarded */
+        if /* the response arrives */
+        :: d_step { guard[i] > 0 || elapsed[i] == LEASE -> release() } /* too late, or during the guard */
         :: d_step { guard[i] == 0 && elapsed[i] < LEASE ->
              lease[i] = LEASE - elapsed[i];
              elapsed[i] = LEASE;
@@ -253,11 +253,11 @@ active [CLIENTS] proctype client() {
              token_cas = cas
            }
 
-           /* perhaps extend: cas and gets in one message, counted from before it */
+           /* The holder may renew, with `cas` and `gets` in one request, and measures the lease from before it. */
            if
            :: skip
            :: elapsed[i] = 0;
-              atomic { /* it arrives */
+              atomic { /* the request arrives */
                 SERVED;
                 if
                 :: item_owner == me && item_cas == cas && life == cas_life ->
@@ -265,9 +265,9 @@ active [CLIENTS] proctype client() {
                    item_cas = last_cas;
                    item_left = FULL_TTL;
                    free = true
-                :: item_owner == 0 && epoch != my_epoch -> /* its memory is lost: entered again */
+                :: item_owner == 0 && epoch != my_epoch -> /* a reclaim after a restart or flush */
                    store_item(me);
-                   cas = 0; /* until it is answered */
+                   cas = 0; /* until the response arrives */
                    cas_life = life;
                    see_epoch();
                    my_epoch = epoch;
@@ -279,7 +279,7 @@ active [CLIENTS] proctype client() {
                 :: faults < FAULTS -> faults++; answered = false
                 fi
               }
-              d_step { /* the reply is read */
+              d_step { /* the response arrives */
                 if
 #ifdef LATE_ENTRY
                 :: answered && free ->
@@ -295,7 +295,7 @@ active [CLIENTS] proctype client() {
               }
            fi;
 
-           /* the work, and its write, which arrives when it will */
+           /* The holder works, and its write reaches the store at any later time. */
            if
 #ifdef NO_CHECK
            :: d_step { work_alone() }
@@ -318,7 +318,7 @@ active [CLIENTS] proctype client() {
 #endif
            }
 
-           d_step { lease[i] = 0; release() } /* from here on it does not count on the lock */
+           d_step { lease[i] = 0; release() } /* it no longer relies on the lock */
         fi
 #endif
      fi
@@ -334,14 +334,14 @@ active [CLIENTS] proctype client() {
 #define REMOVES (item_cas == sent_cas && life == sent_life)
 #endif
 
-/* What comes after a release. */
+/* The steps that follow a release. */
 active proctype background() {
 end:
   do
-  :: atomic { SERVED && sent != 0 -> /* its removal arrives */
+  :: atomic { SERVED && sent != 0 -> /* the deletion arrives */
        if
        :: sent_cas != 0 && REMOVES -> assert(item_owner == sent); drop_item()
-       :: skip /* or is lost, or refused */
+       :: skip /* or is lost or rejected */
        fi;
        sent = 0; sent_cas = 0; sent_life = 0
      }
@@ -376,14 +376,14 @@ active proctype time() {
   od
 }
 
-/* What happens to the server. */
+/* The server's faults. */
 active proctype nemesis() {
 end:
   do
 #ifndef ENDLESS
-  :: d_step { item_left == 1 -> drop_item() } /* its ticks are not ours: up to one early */
+  :: d_step { item_left == 1 -> drop_item() } /* its clock may expire the record up to one tick early */
 #endif
-  :: d_step { faults < FAULTS -> /* SIGKILL, and started again */
+  :: d_step { faults < FAULTS -> /* SIGKILL and a restart */
        faults++;
        drop_item();
        last_cas = 0;
@@ -398,7 +398,7 @@ end:
 #ifdef STOPS
   :: d_step { faults < FAULTS && !late -> faults++; stopped = true; late = true } /* SIGSTOP */
   :: d_step { stopped -> stopped = false }                                        /* SIGCONT */
-  :: d_step { late && !stopped -> /* its clock is set */
+  :: d_step { late && !stopped -> /* it updates its clock */
        if
        :: item_left > lag -> item_left = item_left - lag
        :: item_left <= lag -> drop_item()

@@ -1,53 +1,55 @@
-/* The record as a log of words, one key on one server, as a model for spin. run.sh runs it.
+/* The record as a log of ops, for one key on one server (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * CLIENTS clients with ATTEMPTS attempts each; client c wants mode Mc: X alone, S shared, L one of
- * two slots. Time passes in ticks between any two steps, so every
- * step takes as long as it likes: slow answers, stops of a process and late messages need no step of
- * their own. FAULTS times in all, a request is lost, or is late (it lands at any time later, also
- * behind requests that the client sent after it), or its reply is lost; a client dies; the server
- * restarts (-DRESTARTS). A message that notifies a waiter that it holds the lock may at any time be
- * lost, late, doubled or of an earlier wait; UNTOLD: none arrives.
+ * CLIENTS clients make ATTEMPTS attempts each. Client c asks for the mode Mc, which is X (exclusive), S (shared) or
+ * L (one of two slots). Time passes in ticks between any two steps, so slow responses and suspended processes need
+ * no step of their own. Up to FAULTS times, a request or its response is lost, a client crashes, the server restarts
+ * (with RESTARTS), or a request is delayed and arrives at any later time, even after later requests of its client.
+ * A datagram that notifies a waiter of its grant may always be lost, delayed or duplicated, or belong to an earlier
+ * wait. With UNTOLD, no datagram arrives.
  *
- * The record is kept as what its words amount to: an append applies its word. That is equivalent,
- * since the meaning of a log is a left fold; but a rewriting writes each entry as a word (+ or *)
- * and folds that again, so that a rewriting that loses something shows.
+ * The model stores the result of the replay, so an append applies its op at once. That is equivalent, because the
+ * replay is a left fold. A rewrite replays each entry as a `+` or `*` op, so a rewrite that loses state is detected.
  *
- * Checked by assertions: holders that exclude each other never hold at one time, each within the
- * lease that it counts itself; tokens rise over all that exclude each other. With LIVE: all that
- * keep trying hold at last, with every message lost, and deaths.
+ * Assertions check that the leases of conflicting holders never overlap, and that tokens increase among them. With
+ * LIVE, all clients that keep trying eventually get the lock, although all datagrams are lost and clients crash.
  *
- * GHOSTS_GO: a waiter has an END too, renews it by `=`, and is removed by `!` when END has passed.
- *   It may do so at any time, which covers every confirmation that a release hint can trigger.
- * LATE_REFRESH: extends GHOSTS_GO. A waiter's `=` may be unacknowledged and arrive at any later time,
- * regardless of FAULTS, and an unconfirmed holder is also removed at its END. The search asserts that
- * no entry is removed within its lease, which takes one acquisition fewer to violate than exclusion.
- * ONE_WAITER: client 0 starts at the head of the queue and only leaves, which keeps a search small.
- * SILENT: a client that rewrites the record drops a waiter, whether that is alive or not.
- * Each of these variants breaks it:
- *   PASS           a reader passes a waiting writer
- *   MINUS_FOR_BANG a dead holder is removed by `-`, whatever its COUNT
- *   FROM_MESSAGE   a lease counts from the message
- *   FROM_POLL      a short lease is measured from the sending of the poll that showed the grant
- *   BEYOND_END     a short lease outlasts the END of the wait (LATE_REFRESH)
- *   UNACKED_POLL   a polling waiter starts unconfirmed after an unacknowledged `=` (LATE_REFRESH)
- *   UNACKED_NOTICE a notified waiter does the same (LATE_REFRESH)
- *   EARLY_CONFIRM  a waiter takes a `=` that overtook the release for a confirmation (GHOSTS_GO)
- *   ANY_END        a waiter takes its `=` for a confirmation without checking END (LATE_REFRESH)
- *   FORGET_COUNT   a rewriting sets COUNT to 0
- *   ALL_PLUS       a rewriting makes `+` of all
- *   ALL_ASK        a rewriting makes `?` of all
- *   BELIEVE_END    END is believed of a holder that waited and never confirmed
- *   ENTRY_TOKEN    token of the first read after the own entry, not of the first as a holder
- *   ANY_TOKEN      the token in a message is not compared
- *   SAME_ID        a waiter whose first read does not show its entry joins again with the same token
- *   GIVEN_UP       a message is taken after giving up
- *   OTHER_LINE     a CAS id is sent over a connection that is newer than the own append (RESTARTS)
- *   NO_LOOK        no waiter polls without a message (LIVE)
- *   SEEN_FROM_SENT first seen to hold: counted from sending that poll, not from its answer
- *   END_BACK       `=` sets END also back
- *   BEYOND_EXPIRY  a lease is counted beyond the EXPIRY that was read last
- *   BY_WORD        with SILENT: by `!`, though a waiter that is granted meanwhile keeps its COUNT
- *   SAME_COUNT     a renewal by cas leaves COUNT as it was (no harm while END is a true bound)
+ * Options:
+ *   GHOSTS_GO     A waiter has an END too, which it refreshes with `=`, and is removed with `!` after that END. It
+ *                 may refresh at any time, which covers every confirmation that a release hint can trigger.
+ *   LATE_REFRESH  This extends GHOSTS_GO. A waiter's `=` may be unacknowledged and arrive at any later time,
+ *                 regardless of FAULTS, and an unconfirmed holder is also removed at its END. The search asserts
+ *                 that no entry is removed within its lease, which takes one acquisition fewer to violate than
+ *                 mutual exclusion.
+ *   ONE_WAITER    Client 0 starts at the head of the queue and only leaves, which keeps a search small.
+ *   SILENT        A rewrite drops a waiter that is presumed dead, whether or not it is.
+ *
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   PASS            R6  A reader overtakes a waiting writer.
+ *   MINUS_FOR_BANG  Q2  An expired holder is removed with `-` instead of `!`, regardless of its COUNT.
+ *   FROM_MESSAGE    H1  A short lease is measured from the datagram.
+ *   FROM_POLL       H1  A short lease is measured from before the poll that showed the grant.
+ *   BEYOND_END      H2  A short lease outlasts the END of the wait (with LATE_REFRESH).
+ *   BELIEVE_END     H2  An unconfirmed holder is removed at its END, which limits no short lease without GHOSTS_GO.
+ *   UNACKED_POLL    H2  A polling waiter takes a short lease after an unacknowledged `=` (with LATE_REFRESH).
+ *   UNACKED_NOTICE  H2  A waiter that receives a datagram does the same (with LATE_REFRESH).
+ *   EARLY_CONFIRM   Q1  A waiter mistakes a `=` that overtook the release for a confirmation (with GHOSTS_GO).
+ *   ANY_END         L3  A waiter relies on its `=` without reading END back (with LATE_REFRESH).
+ *   BEYOND_EXPIRY   L3  A lease outlasts the EXPIRY that was last read.
+ *   END_BACK        L4  `=` can move the END of a confirmed entry backward.
+ *   FORGET_COUNT    R4  A rewrite resets COUNT to 0.
+ *   ALL_PLUS        R4  A rewrite stores all entries with `+`.
+ *   ALL_ASK         R4  A rewrite stores all entries with `?`.
+ *   ENTRY_TOKEN     T1  The token comes from the first read that shows the entry, even as a waiter.
+ *   ANY_TOKEN       H3  A waiter accepts a datagram for any acquisition id.
+ *   GIVEN_UP        H3  A client accepts a datagram after it has stopped waiting.
+ *   SAME_ID         R3  A waiter whose first read does not show its entry joins again with the same id.
+ *   OTHER_LINE      H5  A CAS id is used on a connection that is newer than the entry (with RESTARTS).
+ *   NO_LOOK         Q5  A waiter relies on datagrams and never polls (with LIVE).
+ *   SEEN_FROM_SENT  Q2  A remover counts the confirmation grace from its request instead of the response.
+ *   BY_WORD         Q3  A waiter that is presumed dead is removed with a `!` op instead of `cas` (with SILENT).
+ *
+ * With SAME_COUNT, a renewal by `cas` does not raise COUNT. That is harmless here, because a confirmed holder is
+ * removed only at its END, so run.sh has no search for it.
  */
 #define X 1
 #define S 2
@@ -99,13 +101,13 @@
 #endif
 #define DEAD 255
 #ifdef LIVE
-#define UNCHANGED whose[0] == me /* no CAS ids there */
+#define UNCHANGED whose[0] == me /* LIVE has no CAS ids */
 #else
 #define UNCHANGED true
 #endif
-#define OFF LEASE /* of `elapsed`: no request is on its way */
+#define OFF LEASE /* the value of `elapsed` while no request is in flight */
 #define AHEAD (LEASE + GRACE + 1) /* how far a waiter postpones EXPIRY */
-#define MOST (CLIENTS * ATTEMPTS) /* entries; also acquisitions, numbered from 1 */
+#define MOST (CLIENTS * ATTEMPTS) /* the number of entries, and of acquisition ids, which start at 1 */
 #define WHO(a) (((a) - 1) / ATTEMPTS)
 #define MODE(c) ((c) == 0 -> M0 : ((c) == 1 -> M1 : ((c) == 2 -> M2 : M3)))
 #define LEFT(span, used) ((used) >= (span) -> 0 : (span) - (used))
@@ -115,29 +117,29 @@
 bool item;
 byte expiry, cas, last_cas;
 byte entries;
-byte whose[MOST];    /* acquisition */
-bit sure[MOST];   /* granted at once, or confirmed: its END is known */
+byte whose[MOST];    /* the acquisition id */
+bit sure[MOST];   /* the entry is confirmed, so its END belongs to a lease */
 byte count[MOST]; /* COUNT */
 byte ends[MOST];  /* END, in ticks from now */
 
-/* One word that is still in the network, sent by a client that gave up waiting for the answer. */
+/* One unacknowledged op (`word`) that is still in flight. ASK is `?`, RENEW is `=`, and LEAVE is `-`. */
 #define NONE 0
 #define ASK 1
 #define RENEW 2
 #define LEAVE 3
 byte late_word, late_of, late_ends;
 
-/* A message each: the last that was sent to it; it stays there, as it may come again. */
+/* The id and CAS id in the last datagram to each client. It is kept, because it may be duplicated. */
 byte told[CLIENTS], told_cas[CLIENTS];
-byte wants[CLIENTS]; /* the acquisition that it tries; a message about another is dropped unread */
+byte wants[CLIENTS]; /* the current acquisition id; a datagram for another id is dropped */
 
-/* The clients, as far as time changes them; all in ticks. */
-byte lease[CLIENTS];   /* left of a holder's; 0: none */
+/* The clients' timers, in ticks */
+byte lease[CLIENTS];   /* left of a holder's lease, or 0 */
 byte elapsed[CLIENTS]; /* since the last request was sent */
 byte waited[CLIENTS];  /* since the last poll was sent that showed it waiting */
-byte known[CLIENTS];   /* left to the EXPIRY it read last */
+byte known[CLIENTS];   /* until the EXPIRY that it last read */
 #ifdef GHOSTS_GO
-byte own[CLIENTS];     /* left to its own END, as last read */
+byte own[CLIENTS];     /* until its own END, as last read */
 #endif
 #ifdef LATE_REFRESH
 bool unacked[CLIENTS]; /* whether a write of this wait may still be in flight */
@@ -157,26 +159,26 @@ bool moved[CLIENTS], got[CLIENTS];
 #else
 #define MOVED(c) skip
 #endif
-byte watched[CLIENTS]; /* since it first saw `suspect` hold and not confirm */
+byte watched[CLIENTS]; /* since it first saw `suspect` as an unconfirmed holder */
 byte suspect[CLIENTS], suspect_count[CLIENTS];
 
 /* What the assertions check. */
 byte faults, rewrites, running = CLIENTS;
-byte top_alone, top_shared; /* highest tokens granted */
+byte top_alone, top_shared; /* the highest tokens of exclusive and of shared holders */
 #ifdef RESTARTS
-byte life;  /* how often the server restarted */
+byte life;  /* the incarnation */
 byte guard; /* ticks after a restart in which no lock is granted */
 #define OPEN (guard == 0)
 #else
 #define OPEN true
 #endif
 
-/* ---- what the words amount to */
+/* ---- The replay */
 
 #define FIRST MODE(WHO(whose[0]))
 #define GOES(k) ((k) == 0 || (FIRST != X && MODE(WHO(whose[k])) == FIRST && (FIRST == S || (k) < 2)))
 
-/* in_front: positions that hold, as bits. */
+/* Sets a bit in `in_front` for the position of each holder. */
 inline fold() {
   in_front = 0; k = 0;
   do
@@ -223,10 +225,10 @@ inline stored() { skip } /* fencing tokens are not checked */
 inline stored() { last_cas++; cas = last_cas }
 #endif
 
-/* `append ?`, `add`: one of the two lands. */
+/* `append ?` and `add`, of which one takes effect. */
 inline come(who, end) {
   if
-#ifdef LATE_REFRESH /* The item outlives the first lease, so the search needs no rewrites. */
+#ifdef LATE_REFRESH /* The record outlives the first lease, so the search needs no rewrites. */
   :: !item -> item = true; expiry = end + AHEAD - LEASE
 #else
   :: !item -> item = true; expiry = end
@@ -241,10 +243,10 @@ inline come(who, end) {
         whose[entries] = who; count[entries] = 0; ends[entries] = end; entries++;
         fold();
         sure[entries - 1] = (in_front == (1 << entries) - 1)
-     :: else -> skip /* a second entry of a token does nothing */
+     :: else -> skip /* `?` has no effect if the id has an entry */
      fi;
      stored()
-  :: else -> drop() /* it came with an EXPIRY that has passed */
+  :: else -> drop() /* the EXPIRY of the `add` has already passed */
   fi;
   at = 0; in_front = 0
 }
@@ -263,7 +265,7 @@ inline renew(who, end) {
 #endif
         count[at] = count[at] + 1;
 #ifdef GHOSTS_GO
-        n = at; /* of one that waits: waits on, until END */
+        n = at; /* a waiter stays unconfirmed, and only its END changes */
         fold();
         at = n; n = 0;
         sure[at] = sure[at] || ((in_front >> at) & 1);
@@ -317,10 +319,11 @@ inline take_out(who, its_count) {
   at = 0
 }
 
-/* ---- what a client reads, and what it does about it; all of this is in one step with the read at the
- * server. An answer that comes later changes nothing: what it says is counted from the sending. */
+/* ---- What a client reads, and what it concludes. Both happen in the step in which the server executes the read.
+ * A delayed response would change nothing, because all times are measured from before the request. */
 
-/* `gets`: mine is 0 not there, 1 waits, 2 holds. victim: a holder to remove. */
+/* Reads the record with `gets`. `mine` is 0 if the client has no entry, 1 if it is a waiter and 2 if it is a
+ * holder. `victim` is an expired entry to remove. */
 inline look() {
   mine = 0; mine_sure = 0; victim = 0; victim_count = 0; alone = false; fresh = 0; fresh_count = 0;
   seen_cas = cas;
@@ -377,8 +380,8 @@ inline look() {
   fi
 }
 
-/* The client waits. Its grace will count from when this poll was sent. From now on it watches the
- * first holder that has not confirmed. */
+/* The client is still a waiter, so a short lease would count from before this poll. It starts to time the first
+ * unconfirmed holder. */
 inline waits() {
   waited[i] = (elapsed[i] < GRACE -> elapsed[i] : GRACE);
   if
@@ -414,7 +417,7 @@ inline forget() {
 #endif
 
 inline check_alone() {
-#ifndef LIVE /* where a number is used again */
+#ifndef LIVE /* LIVE reuses acquisition ids */
   n = 0; others = 0;
   do
   :: n < CLIENTS ->
@@ -432,7 +435,7 @@ inline check_alone() {
   n = 0; others = 0
 }
 
-/* The client holds the lock for this time, with this fencing token. With no time left it does not. */
+/* Starts a lease of `span` ticks with this fencing token, unless no time is left. */
 inline holds(span, its_token) {
   lease[i] = BOUND(span);
   n = 0;
@@ -462,8 +465,8 @@ inline holds(span, its_token) {
   fi
 }
 
-/* How much of the confirmation grace is used up when a poll or a notification shows the grant. After
- * an unacknowledged write, which may still move END backward, all of it is, so the waiter confirms. */
+/* How much of the confirmation grace is used up when a poll or a datagram shows the grant. After an unacknowledged
+ * write, which may still move END backward, all of it is, so the waiter confirms. */
 #define USED(ticks) (UNACKED -> GRACE : ticks)
 #if defined(FROM_POLL)
 #define USED_AT_POLL USED(elapsed[i])
@@ -487,6 +490,7 @@ inline holds(span, its_token) {
 #define READ_BACK(span) span
 #endif
 
+/* Starts a short lease. */
 inline let_in(used, by) {
   n = LEFT(GRACE, used);
 #if defined(GHOSTS_GO) && !defined(BEYOND_END)
@@ -495,8 +499,8 @@ inline let_in(used, by) {
   holds(n, by)
 }
 
-/* Notifies the holders that have not confirmed. A message stays, and may be read at any time or
- * never, which models late, doubled and lost messages. */
+/* Sends a datagram to each unconfirmed holder. It may be read at any time or never, which models delayed,
+ * duplicated and lost datagrams. */
 inline tell() {
 #if !defined(LIVE) && !defined(UNTOLD)
   fold();
@@ -544,7 +548,7 @@ active [CLIENTS] proctype client() {
 #endif
 #ifdef STAYS
   if
-  :: i == 0 -> /* a reader that is there first and renews for ever */
+  :: i == 0 -> /* a reader that arrives first and renews forever */
      d_step { me = 1; come(me, LEASE); wants[0] = 0; lease[0] = LEASE; expiry = AHEAD; got[0] = true; moved[0] = true };
      do
      :: d_step { !moved[0] -> lease[0] = LEASE; ends[0] = LEASE; expiry = AHEAD; moved[0] = true }
@@ -556,7 +560,7 @@ again:
   MOVED(i);
 #ifdef LIVE
   if
-  :: attempts > 0 && !got[i] -> attempts-- /* under the same number */
+  :: attempts > 0 && !got[i] -> attempts-- /* with the same id */
   :: else -> skip
   fi;
 #endif
@@ -602,7 +606,7 @@ join:
   :: d_step { LOSSES && faults < FAULTS -> faults++ }; goto unanswered
   fi;
 #ifdef SAME_ID
-  /* The read was late: the entry has been granted the lock and removed. Its message is still there. */
+  /* The read was delayed, and the entry has been granted the lock and removed. Its datagram can still arrive. */
   if
   :: d_step { mine == 0 && attempts < ATTEMPTS -> attempts++; elapsed[i] = 0 }; goto join
   :: mine != 0 || attempts == ATTEMPTS
@@ -612,7 +616,7 @@ join:
 judge:
   MOVED(i);
 #ifdef LIVE
-  got[i] = got[i] || mine >= 2; /* was granted the lock; whether in time to use it is a matter of speed */
+  got[i] = got[i] || mine >= 2; /* it was granted the lock, even if too late to use it */
 #endif
   if
   :: mine == 0 -> goto again /* gone: expired, or removed */
@@ -652,7 +656,7 @@ wait:
      goto judge
 #ifdef GHOSTS_GO
 #ifdef LIVE
-  :: d_step { own[i] < LEASE - 1 && victim == 0 -> elapsed[i] = 0 }; /* renews its wait */
+  :: d_step { own[i] < LEASE - 1 && victim == 0 -> elapsed[i] = 0 }; /* refreshes its wait */
 #else
   :: d_step { renewals < RENEWALS && victim == 0 -> renewals++; elapsed[i] = 0 };
 #endif
@@ -686,7 +690,7 @@ wait:
 #endif
        victim = 0; victim_count = 0;
        seen_cas = told_cas[i];
-       alone = true; /* the message has the record; if it was alone there, its cas-delete may succeed */
+       alone = true; /* the datagram may say `alone`, so a deletion by `cas` may succeed */
        let_in(USED_AT_MESSAGE, told_cas[i]);
      };
      goto judge
@@ -697,7 +701,7 @@ wait:
 #ifdef LIVE
   :: d_step { item && expiry < LEASE + GRACE && victim == 0 ->
 #else
-  :: d_step { item && expiry < LEASE + GRACE && rewrites < REWRITES && victim == 0 -> /* cas: puts EXPIRY off */
+  :: d_step { item && expiry < LEASE + GRACE && rewrites < REWRITES && victim == 0 -> /* a rewrite postpones EXPIRY */
        rewrites++;
 #endif
        expiry = AHEAD; known[i] = AHEAD; stored() };
@@ -727,7 +731,7 @@ holding:
   :: skip
   :: d_step { renewals < RENEWALS && lease[i] > 0 -> renewals++; elapsed[i] = 0 };
      if
-     :: d_step { /* alone: by cas, EXPIRY with it */
+     :: d_step { /* the only entry renews by a rewrite, which also moves EXPIRY */
           alone && item && cas == seen_cas && entries == 1 && whose[0] == me ->
             ends[0] = LEFT(LEASE, elapsed[i]);
             expiry = (ends[0] > expiry -> ends[0] : expiry);
@@ -737,7 +741,7 @@ holding:
             sure[0] = 1;
             stored() }
      :: d_step { renew(me, LEFT(LEASE, elapsed[i])) }
-     :: d_step { LOSSES && faults < FAULTS && late_word == NONE -> /* on its way; the holder gives the answer up */
+     :: d_step { LOSSES && faults < FAULTS && late_word == NONE -> /* an unacknowledged write */
           faults++; late_word = RENEW; late_of = me; late_ends = LEFT(LEASE, elapsed[i]); elapsed[i] = OFF };
         goto holding
      fi;
@@ -756,7 +760,7 @@ holding:
      fi
   :: d_step { faults < FAULTS -> faults++; lease[i] = 0 }; goto dead
   fi;
-  d_step { /* goes on with its work */
+  d_step { /* continues its work */
     if
     :: lease[i] > 0 -> check_alone()
     :: else -> skip
@@ -767,7 +771,7 @@ leaving:
   MOVED(i);
   d_step { lease[i] = 0; wants[i] = 0; forget() };
   if
-  :: alone -> /* cas-delete, by the CAS id that it knows */
+  :: alone -> /* deletes the record by `cas`, with the CAS id that it knows */
      d_step {
        alone = false;
 #if defined(RESTARTS) && !defined(OTHER_LINE)
@@ -801,7 +805,7 @@ leaving:
           :: else -> skip
           fi
         }
-     :: mine != 3 && victim != 0 -> /* it read the record as it left */
+     :: mine != 3 && victim != 0 -> /* its last read showed an expired entry */
         d_step { take_out(victim, victim_count); victim = 0; victim_count = 0 };
         d_step { tell() }
      :: mine != 3 && victim == 0 -> skip
@@ -817,7 +821,7 @@ gone:
 #endif
   goto again;
 
-unanswered: /* another attempt, with a new token; the old entry is removed in the background */
+unanswered: /* after an unacknowledged write, it removes the entry in the background and takes a new id */
   if
   :: d_step { late_word == NONE -> late_word = LEAVE; late_of = me; late_ends = 0 }
   :: skip /* or never */
@@ -838,8 +842,8 @@ finished:
   }
 }
 
-/* The network, and a client that reads the record and rewrites it by cas. The cas succeeds only if
- * nothing came between, so both are one step. */
+/* The network, and a client that reads the record and rewrites it. The `cas` succeeds only if no write came in
+ * between, so both are one step. */
 active proctype others() {
   byte at, k, n, in_front;
   bit keep[MOST];
@@ -867,7 +871,7 @@ end:
             sure[n] = 1;
 #endif
 #ifdef ALL_ASK
-            keep[n] = 1; /* `?` holds from here on if it goes with all before */
+            keep[n] = 1; /* `?` confirms an entry that is a holder at once */
             at = entries; entries = n + 1; fold(); sure[n] = (in_front == (1 << entries) - 1);
             entries = at; at = 0;
 #endif
@@ -903,7 +907,7 @@ end:
   od
 }
 
-/* All steady clocks run at the same rate. An item is gone as soon as its EXPIRY has come. */
+/* All steady clocks run at the same rate. The record disappears as soon as its EXPIRY is reached. */
 active proctype time() {
   byte c, k;
   do

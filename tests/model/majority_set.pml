@@ -1,34 +1,36 @@
-/* The acquire of a set of majority keys (src/PROTOCOL.md), as a model for spin. Each key has a replica at each
- * of three servers. A replica has one holder and a queue. Restarts, lost replies and fencing tokens concern one
- * key, and are in majority.pml.
+/* The acquire of a set of majority locks (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * All clients acquire the keys in one order, and ask the servers of a key in one order. A waiter renews the keys
- * of which it has a majority. It does not renew the replicas of the key that it waits for, and gives them back
- * if the wait lasts. If it is then granted a later replica, it keeps the grant, and asks the earlier servers
- * once more without waiting. The model lets it ask the remaining later servers first, or not at all. Without a
- * majority it gives back that key or the whole set, and begins again. If it has lost a key, it releases all keys
- * and begins again.
+ * Each key has a replica on each of three servers, and a replica has one holder and a queue. Restarts, lost
+ * responses and fencing tokens concern a single key, so they are left to majority.pml.
  *
- * With LAGGING, each client may leave out any server in its first round for a key. If the other two do not suffice, it
- * asks that server too, and waits there only if it holds no later replica.
+ * All clients acquire the keys in the same order, and the replicas of a key in the same order. A waiter renews the
+ * keys of which it has a quorum. It does not renew the replicas of the key that it waits for, and releases them if
+ * it waits for long. If it is then granted a later replica, it keeps that grant and reacquires the earlier replicas
+ * without waiting. The model lets it try the remaining later replicas first, or not at all. Without a quorum, it
+ * releases that key or the whole set, and starts over. If it has lost a key, it releases all keys and starts over.
  *
- * With EARLY, a client's batches may take any free replicas of its current and later keys, out of order. Such a replica
- * counts once the client reaches it. The client releases all the others before it waits.
+ * With LAGGING, each client may skip any server in its first round for a key. If the other two do not suffice, it
+ * tries that server too, and waits there only if it holds no later replica.
  *
- * Checked: each key has one holder, though FAULTS leases end early, and any server may be skipped at any time.
- * Separate runs, in which time passes only while all clients wait or work, check:
- *   LIVE   all clients acquire the set while any one server is dead
- *   ZONES  (with LIVE) client 0 can't reach the last server, and the others can't reach the first one. Client 0
- *          acquires the set, though the others acquire it again and again.
- *   NO_WAIT (with LAGGING) no server fails, and each client tries one key once without waiting. One of them wins.
- * Broken variants, which spin must find:
- *   IGNORE_LOSS       a client does not check its earlier keys
- *   COUNT_GIVEN_BACK  a waiter counts a replica that it has given back
- *   ANY_KEY_ORDER     each client has its own order of the keys (LIVE)
- *   WAIT_BACKWARDS    a waiter waits when it asks an earlier server once more, and waiters may keep and renew
- *                     their replicas. These are WAIT_AGAIN and RENEW_PART, each of which passes alone. (LIVE)
- *   KEEP_EARLY        a waiter keeps the replicas that it has taken out of order (LIVE, EARLY)
- *   DROP_GRANT        a waiter does not ask the earlier servers once more, and gives back its grant (ZONES)
+ * With EARLY, a client's batches may acquire any free replicas of its current and later keys, out of order. Such a
+ * replica counts once the client reaches it. The client releases all the others before it waits.
+ *
+ * An assertion checks that each key has one holder, although FAULTS leases expire early and any server may be skipped
+ * at any time. Separate searches, in which time passes only while all clients wait or work, check:
+ *   LIVE     All clients acquire the set while any one server is down.
+ *   ZONES    With LIVE, client 0 cannot reach the last server, and the others cannot reach the first. Client 0
+ *            acquires the set, although the others acquire it repeatedly.
+ *   NO_WAIT  With LAGGING, no server fails, and each client tries one key once without waiting. One of them wins.
+ *
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   ANY_KEY_ORDER     K1  Each client has its own order of the keys (with LIVE).
+ *   IGNORE_LOSS       K2  A client does not check its earlier keys.
+ *   KEEP_EARLY        K3  A waiter keeps the replicas that it has acquired out of order (with LIVE and EARLY).
+ *   COUNT_GIVEN_BACK  M2  A waiter counts a replica that it has released.
+ *   DROP_GRANT        M7  A waiter releases its later grant instead of reacquiring the earlier replicas (with ZONES).
+ *   WAIT_BACKWARDS    M7  A client waits when it reacquires an earlier replica (WAIT_AGAIN). In addition, waiters may
+ *                         keep and renew their replicas (RENEW_PART), which also violates M6. Either half passes
+ *                         alone (with LIVE).
  */
 #ifndef CLIENTS
 #define CLIENTS 2
@@ -50,15 +52,15 @@ byte holder[REPLICAS]; /* client + 1 */
 typedef a_client {
   bool counts[REPLICAS];
   byte queue;     /* the replica for which it waits, + 1 */
-  byte ahead;     /* waiters before it in that queue */
+  byte ahead;     /* the number of waiters ahead of it in that queue */
   byte start;     /* the first key of its set */
   byte size;      /* how many keys its set has */
   byte keys;      /* how many keys it has acquired */
   bool lost;      /* one of these keys is lost */
-  bool gave_back; /* a replica of the key that it waits for */
+  bool gave_back; /* it has released a replica of the key that it waits for */
   bool held;      /* it relies on holding all keys */
   bool works;     /* it holds the set until time passes */
-  bool keeps      /* RENEW_PART: it does not give back */
+  bool keeps      /* it does not release its replicas while it waits */
 };
 a_client c[CLIENTS];
 byte dead = 3, faults, served, losers;
@@ -67,6 +69,7 @@ hidden byte j, r, freed;
 
 #define KEY(i, n) ((c[i].start + n) % KEYS)
 #define FIRST(i) (3 * KEY(i, c[i].keys)) /* the first replica of the key that it waits for */
+/* Whether client i has a quorum of the key that begins at this replica. */
 #define MAJORITY(i, first) (c[i].counts[first] + c[i].counts[first + 1] + c[i].counts[first + 2] >= 2)
 #ifdef ZONES
 #define REACHES(s) (s != (i == 0 -> 2 : 0))
@@ -102,6 +105,7 @@ inline release(who, replica) {
   if :: holder[replica] == who + 1 -> vacate(replica) :: else -> skip fi
 }
 
+/* Releases the replicas of the key that the client is acquiring. */
 inline give_back(who) {
   for (r : FIRST(who) .. FIRST(who) + 2) {
     if
@@ -274,7 +278,7 @@ release_all:
   fi
 }
 
-/* A lease ends, and its holder knows that by its own clock. */
+/* A lease expires, which its holder knows from its own clock. */
 inline expire(replica) {
   r = holder[replica] - 1;
   release(r, replica);
@@ -286,7 +290,7 @@ inline expire(replica) {
 
 #define EXPIRY(replica) d_step { faults < FAULTS && holder[replica] != NOBODY -> expire(replica); faults++ }
 
-/* The next fault may be put off until time has passed, because a possible step would keep time from passing. */
+/* The next fault may be postponed until time has passed, because an enabled step would keep time from passing. */
 proctype leases() {
 end:
   do

@@ -1,24 +1,25 @@
-/* A server list that changes while waiters queue and are notified (PROTOCOL.md, "Rules of server list changes"),
- * as a model for spin. log.pml models the record; here it is reduced to its queue. One acquisition
- * id serves at both servers here, so a message must name the server. The library takes another id
- * at the second server.
+/* A server list change while waiters queue and are notified (src/PROTOCOL.md, "Rules of server list changes"),
+ * checked exhaustively by Spin (run.sh).
  *
- * One key. Its home server is o under OLD, and n under NEW. CLIENTS clients acquire it once each.
- * They acquire it at o, and then act on the server item that they read while holding it there. A
- * client that starts with NEW asks n, whose item sends it to o during the move. The mover makes both
- * items OLD>NEW, waits for the longest lease, and makes both NEW; it may stop at any step. Messages
- * may be lost, late or doubled. No client dies and every holder releases, so no entry expires.
+ * The record is reduced to its queue, because log.pml models the rest. A client uses the same acquisition id on both
+ * servers, so a datagram names its server (`place`). The library takes a new id on the second server instead.
  *
- * Checked: one holder within leases; tokens rise.
+ * There is one key, whose home server is o under OLD and n under NEW. CLIENTS clients acquire it once each. They
+ * acquire it on o, and then act on the metadata that they read while holding it there. A client that starts with NEW
+ * contacts n, whose metadata sends it to o during the change. The coordinator writes OLD>NEW to both servers, waits
+ * for the longest lease, and writes NEW to both. It may stop at any step. Datagrams may be lost, delayed or
+ * duplicated. No client crashes and every holder releases, so no entry expires.
  *
- *   (none)         the protocol as it is
- *   NO_ITEM        a message does not say which item its sender read
- *   BLIND_POLL     a poll that shows the grant ignores the server metadata
- *   NO_PLACE       a message does not say at which server
- *   NO_WAIT        the mover does not wait
- *   READ_FIRST     the item is read before the write
- *   TOKEN_FROM_O   the token of o where both are held
- *   EXTEND_ALONE   a holder at o alone that reads OLD>NEW goes on without n
+ * Assertions check that leases never overlap, and that tokens increase.
+ *
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   NO_ITEM       H4  A datagram does not show which metadata its sender has read.
+ *   BLIND_POLL    H4  A poll that shows the grant ignores the metadata.
+ *   NO_PLACE      C5  A datagram for the entry on one server is accepted for the entry on the other.
+ *   NO_WAIT       C1  The coordinator does not wait.
+ *   READ_FIRST    S1  The metadata is read before the write.
+ *   TOKEN_FROM_O  C7  A client that holds both servers takes its token from o.
+ *   EXTEND_ALONE  C4  A holder of o alone that reads OLD>NEW renews without acquiring n.
  */
 #ifndef CLIENTS
 #define CLIENTS 3
@@ -33,16 +34,16 @@
 #define OFF LEASE
 #define LEFT(span, used) ((used) >= (span) -> 0 : (span) - (used))
 
-byte item[2]; /* as o and n have it */
+byte item[2]; /* the server list in the metadata of o and n */
 typedef queue { byte c[CLIENTS]; byte size }; /* client + 1 */
 queue at[2];
 byte last_cas[2];
 
-byte told[CLIENTS], told_cas[CLIENTS], told_place[CLIENTS], told_item[CLIENTS]; /* told: 1 if a message has come */
+byte told[CLIENTS], told_cas[CLIENTS], told_place[CLIENTS], told_item[CLIENTS]; /* the last datagram */
 byte lease[CLIENTS], elapsed[CLIENTS], waited[CLIENTS];
-byte running = CLIENTS, top_kind, top_cas, pause;
+byte running = CLIENTS, top_kind, top_cas, pause; /* top_kind, top_cas: the highest token */
 
-inline come(p) { /* once: a second entry of a token does nothing */
+inline come(p) { /* `?` has no effect if the id has an entry */
   k = 0;
   do :: k < at[p].size && at[p].c[k] != i + 1 -> k++ :: else -> break od;
   if
@@ -84,6 +85,7 @@ inline now_holds(its_kind, its_cas, its_span) {
   waited[i] = GRACE; elapsed[i] = OFF
 }
 
+/* The token of a client that acquires n: KIND is its fencing epoch, and NUMBER is its CAS id. */
 #ifdef TOKEN_FROM_O
 #define KIND_OF_BOTH (seen == BOTH -> 1 : 2)
 #define NUMBER_OF_BOTH (seen == BOTH -> last_cas[O] : last_cas[N])
@@ -94,7 +96,7 @@ inline now_holds(its_kind, its_cas, its_span) {
 #ifdef NO_ITEM
 #define SAME_ITEM true
 #else
-#define SAME_ITEM (told_item[i] == seen) /* else it polls first */
+#define SAME_ITEM (told_item[i] == seen) /* the datagram shows the known metadata; otherwise the waiter polls */
 #endif
 #ifdef NO_PLACE
 #define RIGHT_PLACE(p) true
@@ -110,11 +112,11 @@ active [CLIENTS] proctype client() {
 
   if
   :: goto at_o
-  :: true -> /* starts with NEW: asks n */
+  :: true -> /* starts with NEW, so it contacts n */
      if
      :: item[N] == NEW -> seen = NEW; goto at_n_alone
      :: item[N] == BOTH -> goto at_o
-     :: item[N] == OLD -> goto finished /* refused */
+     :: item[N] == OLD -> goto finished /* the lists differ */
      fi
   fi;
 
@@ -123,7 +125,7 @@ at_o:
 #ifdef READ_FIRST
   seen = item[O];
 #endif
-  d_step { come(O); first = (at[O].size == 1) }; /* first: is granted at once */
+  d_step { come(O); first = (at[O].size == 1) }; /* first: it is a holder at once */
   d_step {
 #ifndef READ_FIRST
     seen = item[O];
@@ -144,7 +146,7 @@ at_o:
 
 wait_at_o:
   if
-  :: elapsed[i] = 0; /* polls, and starts unconfirmed only if the metadata is still OLD */
+  :: elapsed[i] = 0; /* polls, and takes a short lease only if the metadata is still OLD */
      d_step {
 #if defined(BLIND_POLL)
        seen = (FRONT(O) -> seen : item[O]);
@@ -171,7 +173,7 @@ wait_at_o:
      goto in_front
   fi;
 
-in_front: /* at o, whose item was `seen` */
+in_front: /* a holder on o, whose metadata was `seen` */
   if
   :: seen == OLD && lease[i] > 0 -> goto holding_o
   :: seen == OLD && lease[i] == 0 -> /* too late: confirms */
@@ -192,7 +194,7 @@ in_front: /* at o, whose item was `seen` */
      :: else -> goto in_front
      fi
   :: seen == BOTH -> goto at_n
-  :: seen == NEW -> /* the move is over: to n alone */
+  :: seen == NEW -> /* the change is complete, so it acquires n alone */
      d_step { leave(O) };
      goto at_n_alone
   fi;
@@ -200,7 +202,7 @@ in_front: /* at o, whose item was `seen` */
 holding_o:
   if
   :: skip
-  :: elapsed[i] = 0; /* extends */
+  :: elapsed[i] = 0; /* renews */
      d_step {
        last_cas[O]++;
        seen = item[O];
@@ -209,7 +211,7 @@ holding_o:
 #else
        if
        :: lease[i] > 0 && seen == OLD -> lease[i] = LEFT(LEASE, elapsed[i])
-       :: else -> skip /* takes n, or lets it end */
+       :: else -> skip /* it acquires n, or lets the lease expire */
        fi;
 #endif
        elapsed[i] = OFF
@@ -218,7 +220,7 @@ holding_o:
   lease[i] = 0;
   goto release_o;
 
-at_n: /* holds the lock at o */
+at_n: /* holds the lock on o */
 at_n_alone:
   elapsed[i] = 0;
   d_step { come(N); first = (at[N].size == 1) };
@@ -269,6 +271,7 @@ finished:
     elapsed[i] = OFF; seen = 0; span = 0; cas = 0; kind = 0; first = false; running-- }
 }
 
+/* The coordinator. */
 active proctype mover() {
   if :: item[N] = BOTH; item[O] = BOTH :: item[O] = BOTH; item[N] = BOTH :: goto stopped fi;
 #ifndef NO_WAIT

@@ -1,36 +1,36 @@
-/* The return of a holder after a restart or a flush (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* A holder that reclaims its lock after a restart or flush (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * A holder has the lock at the OLD start of a server, and renews it. Then its name leads to a NEW
- * start, which is empty. The old one has ended, or it is only cut off and serves a client of its
- * own. Clients can reach the new one only some time later. A newcomer acquires and releases there.
- * Time passes in ticks between any two steps.
+ * A holder has the lock on the OLD server, and renews it. Then the server's name leads to a NEW server, which is
+ * empty. The old server has either exited, or is only partitioned and still serves one client. Clients can reach the
+ * new server only some time later. A second client (`newcomer`) acquires and releases the lock there. Time passes in
+ * ticks between any two steps.
  *
  * Assertions check:
- * - A holder that counts on its return, or renews its lease, has had no other holder beside it.
- * - With PROMPT, the holder reaches the new server within the pause. Then no other client gets the
- *   lock within its lease, and the return succeeds unless the lease has ended.
- * - With GUARDED, the newcomer waits for its own lease, which is longer than the window. Then it
- *   gets no lock within the holder's lease, however late that is.
- * - With NEW_CLIENT, the newcomer has not used the server before, and the window is as long as the
- *   holder's lease. It waits until the server has run for the window without a flush, or has been
- *   in use for that long. It then gets no lock within the holder's lease either.
- * - With PROMPT, NEW_CLIENT and STANDBY, the new server has run for longer than the window. The
- *   pause alone then protects the holder.
+ * - If a holder relies on its reclaim or renews its lease, no other client has held the lock in between.
+ * - With PROMPT, the holder reaches the new server within the restart pause. No other client then gets the lock
+ *   within the holder's lease, and the reclaim succeeds unless that lease has expired.
+ * - With GUARDED, the second client waits for its own lease duration, which exceeds `restart_window`. It then gets
+ *   no lock within the holder's lease, however late the holder is.
+ * - With NEW_CLIENT, the second client is a new client, and `restart_window` is as long as the holder's lease. The
+ *   client waits until the server has run for that window without a flush, or has been in use for that long. It then
+ *   gets no lock within the holder's lease either.
+ * - With PROMPT, NEW_CLIENT and STANDBY, the new server has run for longer than the window, so the restart pause
+ *   alone protects the holder.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   ZLOCK_SKIPS      with PROMPT: a ZLock that does not pause
- *   NO_PAUSE         with PROMPT: a newcomer that does not pause
- *   FROM_START       with PROMPT: a pause that counts from the server's start, or not for a flush
- *   ANY_MEMO         with PROMPT: a memo that counts though it names the epoch before
- *   SHORT_OPENS      with GUARDED: a guard that a shorter lease has opened for all
- *   ONLY_PAUSE       with NEW_CLIENT: a newcomer that waits only for the pause
- *   RAW_UPTIME       with NEW_CLIENT: a newcomer that does not allow for the excess in `uptime`
- *   IGNORE_FLUSH     with NEW_CLIENT: a newcomer that counts from the start of a flushed server
- *   TRUST_MEMO       with NEW_CLIENT: a newcomer that stops waiting once any lock was granted
- *   TRUST_UPTIME     with STANDBY: a newcomer that skips the pause at a server that has run for long
- *   NO_MEMO          a newcomer that leaves no memo of its grant
- *   MEMO_FIRST       a holder that reads the memo before it writes its entry
- *   RENEW_IF_SILENT  a holder that renews at the new server, while the old one may still run
+ * Each variant omits a rule of the specification, and Spin finds the error. MEMO means the marker `^granted`.
+ *   SHORT_OPENS      G1  A shorter lease ends the restart guard for all acquires (with GUARDED).
+ *   ONLY_PAUSE       G2  A new client waits only for the restart pause (with NEW_CLIENT).
+ *   RAW_UPTIME       G2  A new client does not allow for the excess in `uptime` (with NEW_CLIENT).
+ *   IGNORE_FLUSH     G2  A new client counts from the start of a flushed server (with NEW_CLIENT).
+ *   TRUST_MEMO       G2  A new client stops waiting once the marker shows a grant (with NEW_CLIENT).
+ *   NO_PAUSE         G3  The second client skips the restart pause (with PROMPT).
+ *   FROM_START       G3  The pause counts from the server's start, so a flush has none (with PROMPT).
+ *   TRUST_UPTIME     G3  A new client skips the pause on a server that has run for long (with STANDBY).
+ *   NO_MEMO          G4  The second client does not write the marker.
+ *   ANY_MEMO         G4  The marker counts although it names the previous cache generation (with PROMPT).
+ *   MEMO_FIRST       G5  The holder reads the marker before it writes its entry.
+ *   RENEW_IF_SILENT  G6  The holder renews on the new server while the old one may still be running.
+ *   ZLOCK_SKIPS      X3  A ZLock skips the restart pause (with PROMPT).
  */
 
 #define LEASE 4
@@ -80,11 +80,11 @@ bool is_reachable;       /* clients can reach the new server */
 byte age;                /* since then, up to LEASE */
 byte uptime;             /* as reported, since the start or flush, up to WINDOW + EXCESS */
 bool was_flushed;        /* the server had run for a long time before it became empty */
-bool late_memo;          /* the memo of an old grant has arrived after a flush */
-bool memo;               /* a lock was granted at the new server */
+bool late_memo;          /* the marker of an earlier grant has arrived after a flush */
+bool memo;               /* the marker `^granted`: a lock was granted on the new server */
 
-byte lease;              /* ticks left to the holder */
-bool is_settled;         /* the holder has come back, or knows of its loss */
+byte lease;              /* ticks left of the holder's lease */
+bool is_settled;         /* the holder has reclaimed its lock, or knows of its loss */
 bool was_passed;         /* another client has held the lock */
 
 inline write(at, who, ticks) { entry[at] = who; left[at] = ticks }
@@ -97,7 +97,7 @@ inline grant() {
 }
 
 proctype first_holder() {
-  bool is_there, has_memo;
+  bool is_there, has_memo; /* has_memo: the holder has read the marker */
   do
   :: d_step { !has_moved && lease > 0 -> write(OLD, holder, LEASE); lease = LEASE }
   :: is_reachable -> break
@@ -105,7 +105,7 @@ proctype first_holder() {
 #ifdef MEMO_FIRST
   has_memo = GRANTED;
 #endif
-  atomic { /* add and gets */
+  atomic { /* the reclaim: `add` and `gets` */
     is_there = entry[NEW] == nobody && lease > 0;
     if
     :: is_there -> write(NEW, holder, lease)
@@ -150,7 +150,7 @@ end:
      d_step {
        if
        :: entry[NEW] == other -> grant()
-       :: else -> skip /* its lease is over */
+       :: else -> skip /* its lease has expired */
        fi
      }
      d_step {
@@ -162,7 +162,7 @@ end:
   od
 }
 
-/* It leaves no memo, and its own store protects it. Its entry must not be in the holder's way. */
+/* A fail-open lock writes no marker, because its store protects it. Its entry must not block the reclaim. */
 proctype zlock() {
 end:
 #ifdef ZLOCK_SKIPS
@@ -172,13 +172,13 @@ end:
 #endif
 }
 
-/* It still reaches the old server. */
+/* This client still reaches the old server. */
 proctype cut_off_client() {
 end:
   d_step { !old_has_ended && entry[OLD] == nobody -> write(OLD, other, LEASE); grant() }
 }
 
-/* It waits only for the pause, and locks another key. */
+/* This client waits only for the restart pause, and locks another key. */
 proctype unguarded_client() {
 end:
   d_step { is_reachable && age >= PAUSE -> memo = true }
@@ -237,7 +237,7 @@ init {
   is_reachable = true;
   late_memo = true;
   if
-  :: old_has_ended = true /* at any later time, its address refuses a connection */
+  :: old_has_ended = true /* at any later time, its address refuses connections */
   :: skip
   fi
 }

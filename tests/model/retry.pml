@@ -1,17 +1,17 @@
 /* An acquire whose connection breaks while it creates its entry (src/PROTOCOL.md, "Rules of the record").
  *
- * The client A acquires one key, with an `add` that may follow an `append`. Up to RETRIES times, its connection breaks,
- * and the `add` is executed at any later time. A's entry can be removed whenever A is not relying on it, because A may
- * stall for longer than its lease or its confirmation grace. The `!` that removes it can be duplicated and delayed. The
- * model keeps only the first entry of the record.
+ * The client A acquires one key, with an `add` that may follow an `append`. Up to RETRIES times, its connection
+ * breaks, and the `add` is executed at any later time. A's entry can be removed whenever A is not relying on it,
+ * because A may stall for longer than its lease or its confirmation grace. The `!` that removes it can be duplicated
+ * and delayed. The model keeps only the first entry of the record.
  *
- * Assertions check that a `!` does not remove a holder within its lease, and that a holder notices a break.
+ * Assertions check that a `!` does not remove a holder within its lease, and that a holder notices a `break`.
  *
  * With BREAKS, an operator removes the entries instead of the waiters.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   RESEND       the retry sends the `add` again
- *   KEEP_ENTRY   after an `append` and an `add`, A keeps the entry that the retry finds
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   RESEND      R2  The retry sends the `add` again.
+ *   KEEP_ENTRY  R2  After an `append` and an `add`, A keeps the entry that the retry finds.
  */
 
 #define RETRIES 2
@@ -21,7 +21,7 @@ byte id, count;     /* the entry in the record; id 0: there is no record */
 byte me = 1;        /* A's acquisition id */
 bool is_delayed[RETRIES + WRITES + 2]; /* by id: an `add` is still in flight */
 byte late_id, late_count;              /* a `!` that is still in flight */
-bool is_holding, was_broken;
+bool is_holding, was_broken; /* was_broken: by an operator, while A was holding */
 
 inline add(new_id) {
   if

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# run.sh [--short | --full]: checks the models; the protocol as it is must pass, each broken variant
-# must fail. --short leaves out what has more than ten million states. --full takes minutes and 10 GB
-# for more attempts and faults. Needs spin and cc.
+# run.sh [--short | --full]: checks the models. The protocol must pass, and each variant that omits a
+# rule must fail. --short skips the searches with more than ten million states. --full adds attempts and
+# faults, which takes minutes and 10 GB. Needs spin and cc.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 model=lock.pml
@@ -11,7 +11,7 @@ trap 'rm -rf "$work"' EXIT
 # Compressed states need half the memory, but more time. The short searches need 2 GB without.
 storage=$([ "$kind" = --short ] && echo -UCOLLAPSE || echo -DCOLLAPSE)
 
-# check FLAGS...: prints spin's verdict; a search that is not exhaustive is none.
+# check FLAGS...: prints the number of errors that Spin finds, and fails if the search is not exhaustive.
 check() {
   local live=()
   [[ " $* " == *" -DLIVE "* ]] && live=(-a -f)
@@ -25,11 +25,11 @@ check() {
   grep -oE 'errors: [0-9]+' pan.log | grep -oE '[0-9]+'
 }
 
-# As many at a time as there are cores; with --full only one has room.
+# One search runs per core, except with --full, where the memory suffices for only one.
 most=$([ "$kind" = --full ] && echo 1 || nproc)
 number=0
 
-# expect right|wrong NAME FLAGS...: in the background, in a folder of its own, which finish() reads.
+# expect right|wrong NAME FLAGS...: runs a search in the background, in a directory that finish() reads.
 expect() {
   number=$((number + 1))
   while [ "$(jobs -rp | wc -l)" -ge "$most" ]; do wait -n || true; done
@@ -40,7 +40,7 @@ expect() {
 judge() {
   local wanted=$1 name=$2 errors states
   shift 2
-  # A search that fails ends early, so it takes less time than the optimiser would.
+  # A search that fails ends early, so it takes less time than the optimizer would.
   optimisation=$([ "$wanted" = wrong ] && [ "$kind" = --short ] && echo -O0 || echo -O1)
   errors=$(check "$@") || { cat spin.log pan.log; return 2; }
   states=$(grep -oE '^ *[0-9.e+]+ states, stored' pan.log | grep -oE '[0-9.e+]+' | head -1)
@@ -54,10 +54,10 @@ judge() {
   fi
 }
 
-# The same, but for --short.
+# Like expect, but skipped with --short.
 expect_long() { [ "$kind" = --short ] || expect "$@"; }
 
-# Prints the verdicts in order; fails unless all are as they must be.
+# Prints the verdicts in order, and fails unless all are as expected.
 finish() {
   local at status=0
   wait
@@ -71,13 +71,13 @@ finish() {
 expect_long right "2 clients, 2 attempts, 1 fault" -DFAULTS=1
 expect right "2 clients, 1 attempt, 2 faults" -DATTEMPTS=1
 expect_long right "3 clients, 1 attempt, no fault" -DCLIENTS=3 -DATTEMPTS=1 -DFAULTS=0
-expect right "2 clients, 1 attempt, 2 faults with stops" -DSTOPS -DATTEMPTS=1
+expect right "2 clients, 1 attempt, 2 faults, suspension" -DSTOPS -DATTEMPTS=1
 if [ "$kind" = --full ]; then
   expect right "2 clients, 2 attempts, 2 faults"
   expect right "3 clients, 1 attempt, 1 fault" -DCLIENTS=3 -DATTEMPTS=1 -DFAULTS=1
 fi
-expect right "everybody gets a turn, 2 clients, 2 faults" -DLIVE
-expect right "everybody gets a turn, leases never end" -DLIVE -DENDLESS
+expect right "liveness, 2 clients, 2 faults" -DLIVE
+expect right "liveness, leases never expire" -DLIVE -DENDLESS
 for variant in PLAIN_DELETE GET_THEN_ADD SHORT_TTL FROM_REPLY NO_GUARD NO_CHECK NO_EPOCH STALE_CAS \
   NO_FENCING LATE_ENTRY; do
   expect wrong "$variant" -D$variant
@@ -97,11 +97,11 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect_long right "log: a restart" -DRESTARTS
   expect_long right "log: waiters have an END too" -DGHOSTS_GO
   expect right "log: a waiter's refresh arrives late" $late -DONE_WAITER
-  expect right "log: a hinted waiter confirms early" -DGHOSTS_GO -DFAULTS=0
+  expect right "log: a confirmation on a release hint" -DGHOSTS_GO -DFAULTS=0
   expect wrong "log: EARLY_CONFIRM" -DEARLY_CONFIRM -DGHOSTS_GO $twice -DREWRITES=0
   expect_long right "log: late refreshes, 2 full clients" $late
-  expect right "log: the silent are left out" -DSILENT -DFAULTS=0
-  expect right "log: everybody gets in" -DLIVE -DFAULTS=1 $small -DLEASE=3 -DGRACE=2
+  expect right "log: waiters are presumed dead" -DSILENT -DFAULTS=0
+  expect right "log: liveness" -DLIVE -DFAULTS=1 $small -DLEASE=3 -DGRACE=2
   if [ "$kind" = --full ]; then
     expect right "log: 2 clients, 2 faults" -DFAULTS=2
     expect right "log: a reader and a writer" -DM0=S
@@ -136,21 +136,21 @@ for variant in RESEND KEEP_ENTRY; do
 done
 
 model=watch.pml
-expect right "watch: 3 writes, 1 unanswered, a flush"
-expect_long right "watch: 3 writes, 2 unanswered, a flush" -DLATE=2
+expect right "watch: 3 writes, 1 unacknowledged, a flush"
+expect_long right "watch: 3 writes, 2 unacknowledged, a flush" -DLATE=2
 for variant in ANY_ENTRY LAST_WORD NO_READ_BACK TRUST_ZERO WRITE_ONCE NO_FIRST_READ READ_ONCE; do
   expect wrong "watch: $variant" -D$variant -DFLUSHES=0
 done
 expect wrong "watch: SAME_COUNT" -DSAME_COUNT
 
 model=growth.pml
-expect right "growth: a hidden lease"
-expect right "growth: a visible lease" -DVISIBLE
-expect right "growth: a strict waiter" -DSTRICT
-expect right "growth: words in place of rewrites" -DCROWDED
-expect_long right "growth: 2 late writes" -DLATE=2
-# REACH is no broken variant. Its error is a run which shows that the model gets this far.
-expect wrong "growth: never resumed and then revealed" -DREACH
+expect right "growth: a provisional lease"
+expect right "growth: an exposed lease" -DVISIBLE
+expect right "growth: a fail-closed waiter" -DSTRICT
+expect right "growth: ops in place of rewrites" -DCROWDED
+expect_long right "growth: 2 unacknowledged writes" -DLATE=2
+# REACH omits no rule. Its error is a run which shows that the model gets this far.
+expect wrong "growth: never resumed and then exposed" -DREACH
 for variant in GROW_BY_WORD NO_LIMIT NO_RESUME SHORT_ITEM RESUME_BY_ADD BLIND_RELEASE NO_EXTEND \
   REVEAL_FIRST KEEP_GROWING; do
   expect wrong "growth: $variant" -D$variant
@@ -159,7 +159,7 @@ expect wrong "growth: RESUME_SEEN" -DVISIBLE -DRESUME_SEEN
 expect wrong "growth: NO_CONFIRM" -DSTRICT -DNO_CONFIRM
 
 model=reuse.pml
-expect right "reuse: 4 calls, 1 unanswered renewal"
+expect right "reuse: 4 calls, 1 unacknowledged renewal"
 for variant in SEEN FRESH_LEASE FRESH_GRACE AS_CONFIRMED NO_EXTEND LATE_RELEASE UNANSWERED \
   NO_LIMIT ALWAYS_ANEW; do
   expect wrong "reuse: $variant" -D$variant
@@ -176,10 +176,10 @@ for variant in ANY_SENDER FROM_WAITER BEFORE_END NOT_ALONE GIVEN_UP FROM_MESSAGE
 done
 
 model=restart.pml
-expect right "restart: a holder that is prompt" -DPROMPT
-expect right "restart: a holder that may be late"
-expect right "restart: a newcomer with a guard" -DGUARDED
-expect right "restart: a new client, a late holder" -DNEW_CLIENT
+expect right "restart: a reclaim within the pause" -DPROMPT
+expect right "restart: a reclaim that may be late"
+expect right "restart: a client with a restart guard" -DGUARDED
+expect right "restart: a new client, a late reclaim" -DNEW_CLIENT
 expect right "restart: a standby" -DPROMPT -DNEW_CLIENT -DSTANDBY
 expect wrong "restart: TRUST_UPTIME" -DPROMPT -DNEW_CLIENT -DSTANDBY -DTRUST_UPTIME
 expect wrong "restart: SHORT_OPENS" -DGUARDED -DSHORT_OPENS
@@ -194,14 +194,14 @@ expect right "epoch: restarts and flushes at any time"
 for variant in NO_PAUSE SHORT_PAUSE; do expect wrong "epoch: $variant" -D$variant; done
 
 model=places.pml
-expect right "places: 2 clients, a move that may stop" -DCLIENTS=2
+expect right "places: 2 clients, a change that may stop" -DCLIENTS=2
 for variant in NO_WAIT READ_FIRST EXTEND_ALONE TOKEN_FROM_O NO_ITEM BLIND_POLL NO_PLACE; do
   expect wrong "places: $variant" -DCLIENTS=2 -D$variant
 done
 
 model=servers.pml
-expect right "servers: who holds, an item lost"
-expect_long right "servers: tokens, an item lost" -DTOKENS -DATTEMPTS=1
+expect right "servers: mutual exclusion, metadata lost"
+expect_long right "servers: tokens, metadata lost" -DTOKENS -DATTEMPTS=1
 for variant in NO_WAIT NO_CHECK EXTEND_ALONE NO_LOOK UNCONFIRMED; do
   expect wrong "servers: $variant" -D$variant
 done
@@ -215,8 +215,8 @@ expect right "majority: 2 clients, a restart"
 expect_long right "majority: 2 clients, 2 attempts, a restart" -DTRIES=2
 expect_long right "majority: 3 clients" -DCLIENTS=3 -DRESTARTS=0
 expect_long right "majority: a store, a restart" -DSTORE
-expect_long right "majority: kept over restarts, 2 others" -DKEEPS -DCLIENTS=3
-expect right "majority: all get in without one server" -DLIVE -DCLIENTS=3
+expect_long right "majority: a rolling restart, 2 others" -DKEEPS -DCLIENTS=3
+expect right "majority: liveness, one server down" -DLIVE -DCLIENTS=3
 for variant in NO_GUARD COUNT_AT_ONCE BY_ITSELF EVER; do
   expect wrong "majority: $variant" -D$variant
 done
@@ -226,18 +226,18 @@ expect wrong "majority: AS_A_STRANGER" -DKEEPS -DAS_A_STRANGER
 expect wrong "majority: ANY_ORDER" -DLIVE -DANY_ORDER
 
 model=majority_set.pml
-expect right "majority set: 2 clients, a lease ends"
-expect_long right "majority set: 2 clients, 3 leases end" -DFAULTS=3
-expect right "majority set: all get in without one server" -DLIVE
-expect_long right "majority set: 3 get in without one server" -DLIVE -DCLIENTS=3
+expect right "majority set: 2 clients, a lease expires"
+expect_long right "majority set: 2 clients, 3 leases expire" -DFAULTS=3
+expect right "majority set: liveness, one server down" -DLIVE
+expect_long right "majority set: liveness of 3, one server down" -DLIVE -DCLIENTS=3
 expect_long right "majority set: across zones, 2 others" -DLIVE -DZONES -DCLIENTS=3
-expect right "majority set: a waiter gets in across zones" -DLIVE -DZONES
-expect right "majority set: different servers left out" -DLAGGING -DKEYS=1
-expect right "majority set: all get in, servers left out" -DLIVE -DLAGGING -DFAULTS=0
-expect right "majority set: zones, servers left out" -DLIVE -DZONES -DLAGGING -DKEYS=1
+expect right "majority set: liveness across zones" -DLIVE -DZONES
+expect right "majority set: different servers skipped" -DLAGGING -DKEYS=1
+expect right "majority set: liveness, servers skipped" -DLIVE -DLAGGING -DFAULTS=0
+expect right "majority set: zones, servers skipped" -DLIVE -DZONES -DLAGGING -DKEYS=1
 expect right "majority set: one of 3 tries wins" -DNO_WAIT -DLAGGING -DKEYS=1 -DCLIENTS=3 -DFAULTS=0
-expect right "majority set: keys are taken early" -DEARLY
-expect right "majority set: all get in, keys taken early" -DLIVE -DEARLY -DFAULTS=0
+expect right "majority set: entries are written early" -DEARLY
+expect right "majority set: liveness, early entries" -DLIVE -DEARLY -DFAULTS=0
 expect wrong "majority set: KEEP_EARLY" -DLIVE -DEARLY -DFAULTS=0 -DKEEP_EARLY
 for variant in IGNORE_LOSS COUNT_GIVEN_BACK; do
   expect_long wrong "majority set: $variant" -D$variant

@@ -1,25 +1,29 @@
-/* A list of servers that changes while clients lock (PROTOCOL.md, "Rules of server list changes"), as a model
- * for spin: what the items of the servers say, how a lost one is made again, and a mover that may
- * stop anywhere. places.pml has the queues and messages; here a record is only held or free.
+/* Server metadata during a server list change (src/PROTOCOL.md, "Rules of server list changes"), checked
+ * exhaustively by Spin (run.sh).
  *
- * One key. Its home server is o under OLD, and n under NEW; both are in both lists. CLIENTS clients start
- * with either list, and ask ATTEMPTS times at most. LOSSES server items are lost without the records, so
- * leases go on. Only the mover dies, and every holder releases. Time passes only where the mover waits:
- * leases that began before are over then. Each step is one request, together with what the client
- * concludes from its answer.
+ * The model covers the metadata of each server, how lost metadata is recreated, and a coordinator that may stop at
+ * any step. A record is only held or free here, because places.pml has the queues and datagrams.
  *
- * Checked: one holder within leases; with TOKENS also that tokens rise.
+ * There is one key, whose home server is o under OLD and n under NEW. Both servers are in both lists. CLIENTS clients
+ * start with either list, and make at most ATTEMPTS attempts. Up to LOSSES times, a server loses its metadata but
+ * not its records, so leases continue. Only the coordinator crashes, and every holder releases. Time passes only
+ * while the coordinator waits, after which all earlier leases have expired. Each step is one request, together with
+ * what the client concludes from its response.
  *
- *   NO_WAIT          the mover does not wait
- *   NO_CHECK         the mover does not check that the items are as it wrote them
- *   EXTEND_ALONE     a holder at o alone that reads OLD>NEW goes on without n
- *   NO_LOOK          a lost item is made from the client's list, without reading the other items
- *   ONE_LOOK         a lost item is confirmed without a second read             (with two losses)
- *   UNCONFIRMED      an item that is not confirmed grants
- *   TOKEN_FROM_O     the token of o where both are held                         (with TOKENS, as what follows;
- *                                                                               without losses)
- *   NO_FLOOR         tokens at n are of its number alone
- *   NO_RAISE         the mover does not raise the numbers first                 (with a loss; not found so far)
+ * Assertions check that leases never overlap and, with TOKENS, that tokens increase.
+ *
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   NO_WAIT       C1  The coordinator does not wait.
+ *   NO_CHECK      C1  The coordinator does not check that the metadata is still what it wrote.
+ *   EXTEND_ALONE  C4  A holder of o alone that reads OLD>NEW renews without acquiring n.
+ *   NO_LOOK       S3  Lost metadata is recreated from the client's list, without reading the other server.
+ *   ONE_LOOK      S3  Recreated metadata is confirmed without a second read (with two losses).
+ *   UNCONFIRMED   S3  A lock is granted under unconfirmed metadata.
+ *   TOKEN_FROM_O  C7  A client that holds both servers takes its token from o (with TOKENS and no losses).
+ *   NO_FLOOR      C7  A token from n uses n's fencing epoch and ignores FLOOR (with TOKENS and no losses).
+ *
+ * With NO_RAISE, the coordinator does not raise the fencing epochs in step 1. An error would need TOKENS and a loss,
+ * but no search has found one.
  */
 #ifndef CLIENTS
 #define CLIENTS 2
@@ -31,13 +35,13 @@
 #define LOSSES 1
 #endif
 #ifndef ROUNDS
-#define ROUNDS 2 /* of the mover, which begins again where it finds another's write */
+#define ROUNDS 2 /* of the coordinator, which starts over if it finds another client's write */
 #endif
 #define O 0
 #define N 1
 
 #define NONE 0
-#define MAYBE 1 /* not confirmed; of the list that its maker saw */
+#define MAYBE 1 /* unconfirmed metadata, with the list that its creator has read */
 #define OLD 2
 #define BOTH 3
 #define NEW 4
@@ -49,30 +53,31 @@
 #endif
 #define HIGHER(one, other) ((one) > (other) -> (one) : (other))
 
-/* Without TOKENS all numbers stay 0. */
+/* NUMBER is a fencing epoch. Without TOKENS, all epochs stay 0. */
 #ifdef TOKENS
 #define NUMBER(value) (value)
-/* A client that makes an item anew remembers no number here, so a lost number must not be much higher. */
+/* A client that recreates metadata remembers no epoch here, so a lost epoch must not be much higher. */
 #define MOST (LOSSES > 0 -> 2 : 3)
 #else
 #define NUMBER(value) 0
 #endif
 
-byte item[2], number[2], floor[2], id[2];
+byte item[2], number[2], floor[2], id[2]; /* the metadata: its list, EPOCH, FLOOR and SERVER_ID */
 byte holder[2]; /* client + 1 */
 byte cas[2];
-/* Of the lease, and of the request for one: NO, or over; BEFORE the mover began to wait; or YOUNG. */
+/* The age of a lease, or of the request for one: NO if there is none or it has expired, BEFORE if it started
+ * before the coordinator began to wait, and otherwise YOUNG. */
 #define NO 0
 #define BEFORE 1
 #define YOUNG 2
 byte lease[CLIENTS], asked[CLIENTS];
-byte top_number, top_cas;
+byte top_number, top_cas; /* the highest token: its fencing epoch and CAS id */
 bool begun;
 
 #define MAKE(s, state, its_number, its_floor) \
   item[s] = (state); number[s] = NUMBER(its_number); floor[s] = NUMBER(its_floor)
 
-/* `add` of the lock, and the item in the same answer. */
+/* take() adds the record, and see() reads the metadata from the same response. */
 inline take(s) {
   if
   :: holder[s] == 0 -> holder[s] = i + 1; cas[s] = NUMBER(cas[s] + 1); got = true
@@ -101,7 +106,7 @@ inline now_holds(its_number, its_cas) {
   fi
 }
 
-/* A lost item, or one that is not confirmed, at `s`; the other server is 1 - s. */
+/* Recreates or confirms the metadata on `s`. The other server is 1 - s. */
 inline establish(s) {
 #ifdef NO_LOOK
   atomic {
@@ -169,7 +174,7 @@ at_o:
     fi
   };
 
-  /* At n, while it holds the lock at o. */
+  /* The client acquires n while it holds o. */
   atomic {
     take(N);
     best = item[N];
@@ -211,10 +216,10 @@ at_n_alone: /* has the new list */
     if
     :: seen == NEW && got -> now_holds(seen_number, cas[N]); goto release
     :: seen == NEW && !got -> goto again
-    :: seen == OLD -> /* refused */
+    :: seen == OLD -> /* the lists differ */
        if :: got -> holder[N] = 0 :: else -> skip fi;
        goto finished
-    :: seen == BOTH -> /* the old list's server first */
+    :: seen == BOTH -> /* it must acquire o first */
        if :: got -> holder[N] = 0 :: else -> skip fi;
        goto at_o
     :: !CONFIRMED(seen) ->
@@ -232,7 +237,7 @@ establish_n:
 
 holding: /* o alone */
   if
-  :: atomic { lease[i] != NO -> asked[i] = YOUNG }; /* extends */
+  :: atomic { lease[i] != NO -> asked[i] = YOUNG }; /* renews */
      atomic {
        cas[O] = NUMBER(cas[O] + 1);
        seen = item[O];
@@ -242,7 +247,7 @@ holding: /* o alone */
 #else
        :: lease[i] != NO && GRANTS(seen) -> lease[i] = asked[i]
 #endif
-       :: else -> skip /* it ends as it was */
+       :: else -> skip /* the lease keeps its old end */
        fi
      }
   :: skip
@@ -261,11 +266,12 @@ finished:
   }
 }
 
+/* The coordinator. */
 active proctype mover() {
   byte s, its_floor, before, written[2], rounds;
   atomic {
 #ifdef TOKENS
-    number[O] = 1; number[N] = 1; cas[N] = 3; /* each server counts for itself */
+    number[O] = 1; number[N] = 1; cas[N] = 3; /* each server has its own CAS ids */
     if :: number[O] = MOST :: number[N] = MOST fi;
 #endif
     item[O] = OLD; item[N] = OLD; begun = true
@@ -279,7 +285,7 @@ begin:
     fi;
     its_floor = NUMBER(HIGHER(HIGHER(number[O], number[N]), HIGHER(floor[O], floor[N])) + 1);
 #ifdef TOKENS
-    /* A lost number can't be read. The time is above all that were made of it: they begin with MOST. */
+    /* A lost epoch cannot be read. The clock exceeds all epochs that were derived from it, which are at most MOST. */
     if
     :: !CONFIRMED(item[O]) || !CONFIRMED(item[N]) -> its_floor = HIGHER(its_floor, MOST + 1)
     :: else -> skip

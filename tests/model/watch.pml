@@ -1,22 +1,22 @@
-/* The rules of watched leases (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* Watched leases (src/PROTOCOL.md), checked exhaustively by Spin (run.sh).
  *
- * A holder renews, lengthens and reserves its entry, by words and by rewrites. A write may be
- * refused, or stay unanswered and arrive at any later time. Other clients rewrite the record.
- * The server may be flushed once, and the holder then returns. Time passes in ticks between any two steps.
+ * A holder renews, lengthens and reserves its entry, by ops and by rewrites. A write may be rejected, or stay
+ * unacknowledged and arrive at any later time. Other clients rewrite the record. The server may be flushed once,
+ * after which the holder reclaims its lock. Time passes in ticks between any two steps.
  *
- * A waiter watches the entry, and removes it by a `!` that may be late. An assertion checks that the
- * holder does not count on a lease or a reservation from then on. END is as coarse as it can be: all
- * leases end in the same second, so it proves nothing. Grants and removals at END are left to log.pml.
+ * A waiter watches the entry, and removes it with a `!` that may be delayed. An assertion checks that the holder
+ * relies on no lease or reservation from then on. END proves nothing here, because all leases end in the same
+ * second. Grants and removals at END are left to log.pml.
  *
- * Each of these names breaks the protocol in one way when defined, and spin finds the error:
- *   ANY_ENTRY      a waiter that also removes an entry which is not bounded
- *   LAST_WORD      a word with the zero that makes an entry bounded again
- *   NO_READ_BACK   a holder that checks only COUNT and END of the entry that it reads back
- *   TRUST_ZERO     the same, but only after a write with the zero
- *   WRITE_ONCE     a holder that writes a longer lease only once after an unanswered write
- *   NO_FIRST_READ  a holder that does not read first after an unanswered write
- *   READ_ONCE      a holder that forgets an unanswered write when a later one is answered
- *   SAME_COUNT     a return that raises COUNT only by 1
+ * Each variant omits a rule of the specification, and Spin finds the error:
+ *   ANY_ENTRY      W1  The waiter also removes an entry that is not bounded.
+ *   LAST_WORD      W2  An op with the leading zero makes an entry bounded again.
+ *   NO_READ_BACK   W2  The holder checks only COUNT and END of the entry that it reads back.
+ *   TRUST_ZERO     W2  The holder does the same, but only after a write with the leading zero.
+ *   WRITE_ONCE     W3  After an unacknowledged write, one response suffices for a write without the leading zero.
+ *   NO_FIRST_READ  W3  After an unacknowledged write, the holder does not read before it renews.
+ *   READ_ONCE      W3  The holder forgets an unacknowledged write once a later write gets a response.
+ *   SAME_COUNT     W4  A reclaim raises COUNT only by 1.
  */
 
 #ifndef WRITES
@@ -26,7 +26,7 @@
 #define FLUSHES 1
 #endif
 #ifndef LATE
-#define LATE 1 /* how many writes may stay unanswered */
+#define LATE 1 /* how many writes may stay unacknowledged */
 #endif
 
 #define SHORT 1
@@ -49,7 +49,7 @@
 #define STAYS_BOUNDED entry.bounded
 #endif
 
-/* A late write may have lost its zero after the waiter has sent its `!`. */
+/* A delayed write may have removed the leading zero after the waiter has sent its `!`. */
 #ifdef WRITE_ONCE
 #define IS_UNWATCHED (!entry.bounded)
 #else
@@ -78,7 +78,7 @@
 #define SKIPPED unanswered
 #endif
 
-mtype = { word, rewrite };
+mtype = { word, rewrite }; /* word: an appended op */
 
 typedef Entry {
   byte count;
@@ -89,7 +89,7 @@ typedef Entry {
 
 typedef Write {
   mtype kind;  /* 0 if it can no longer change the entry */
-  Entry wanted /* `bounded` is the zero of its END */
+  Entry wanted /* `bounded` is the leading zero of its END */
 }
 
 /* The server and the network */
@@ -101,12 +101,12 @@ Write writes[LATE + 1];
 /* The holder */
 Entry known;            /* as it was last read */
 bool has_cas_id = true; /* the record has not changed since then */
-byte left = SHORT;      /* ticks for which the holder counts on the lock */
+byte left = SHORT;      /* ticks for which the holder relies on the lock */
 byte length;            /* of the lease that it asks for */
 byte next_left;         /* what is left of that lease */
-byte unanswered;        /* writes, since the acquire */
-bool has_timed_out;     /* its last write was not answered */
-bool was_unbounded;     /* the answer to its last write had a higher COUNT, and was not bounded */
+byte unanswered;        /* the number of unacknowledged writes since the acquire */
+bool has_timed_out;     /* its last write got no response */
+bool was_unbounded;     /* the last response showed a higher COUNT and an entry that was not bounded */
 
 /* The waiter */
 byte seen = NO_COUNT;
@@ -174,7 +174,7 @@ inline send() {
   SENT.wanted.bounded = length <= SENT.wanted.lease
 }
 
-/* A write that was not carried out by now has been refused. */
+/* A write that has not been executed by now was rejected. */
 inline read_back() {
   if
   :: is_there ->
@@ -214,7 +214,7 @@ end:
        length = 0;
        next_left = 0
      }
-  :: d_step { /* the return */
+  :: d_step { /* the reclaim */
        !is_there && !has_removed && left > 0 ->
        is_there = true;
        was_unbounded = false;
@@ -225,7 +225,7 @@ end:
   od
 }
 
-/* A slow answer only lets the waiter count from a later time, so its reads take none. */
+/* The waiter's reads take no time, because a slow response would only make it count from a later moment. */
 active proctype waiter() provided (known.lease > 0) {
 end:
   do
