@@ -116,8 +116,9 @@ class Outage {
     return was_locked;
   }
 
-  /// A call may wait for one request, if it began before the first slow call had ended. With shared
-  /// keys it may also wait for such a call.
+  /// A call must not block if it started after the first slow call had finished. An earlier call
+  /// may block for one `operation_timeout`, or for two if other threads are running concurrently.
+  /// Shared keys add one `operation_timeout` to both bounds.
   void check_length(Time began) {
     const Time length = now() - began;
     const Time for_others = shares_keys_ ? request_limit : 0s;

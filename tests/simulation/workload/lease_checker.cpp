@@ -174,9 +174,14 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
   holds_[key].push_back(&hold);
 }
 
-/// A server that has lost its memory grants the lock at once to a client without a restart guard.
-/// With RestartGuard::known, a client that had not used the server waits for `restart_window`. A
-/// guard does not protect a longer lease beyond its own end.
+/// Returns whether a restart or flush excuses `hold` as a second holder. That is the case if:
+/// - either holder is a best-effort client;
+/// - the restart guard of `hold` has expired, and was shorter than the earlier lease (a new
+///   client's guard lasts for `restart_window`); or
+/// - `hold` has no restart guard. With RestartGuard::known, that applies only to a new client whose
+///   `restart_window` is no longer than the restart pause, and to runs with a server list change.
+///
+/// Nothing is excused in runs whose only faults are restarts and flushes.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);
@@ -213,7 +218,8 @@ Time LeaseChecker::guard_of(const Attempt& hold, std::size_t key, Time loss) con
                         std::clamp<Time>(known, shortest, hold.options.timeout));
 }
 
-/// Whether `hold` was granted after a loss of memory, so that `earlier` can find out about it.
+/// Returns whether `hold` was granted after a restart or flush and the full restart pause. It has
+/// then written `^granted`, so `earlier` must not renew its lease. Majority locks are exempt.
 bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                   std::size_t key) const {
   if (hold.is_best_effort) return false;
@@ -229,6 +235,7 @@ static bool may_skip_pause(const Plan& plan, const Attempt& hold) {
          (hold.options.restart_guard == RestartGuard::off && !hold.is_zlock);
 }
 
+/// Only the tokens of default clients must increase, because best-effort clients have none.
 void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
                                 std::size_t key) const {
   if (hold.is_best_effort || earlier.is_best_effort) return;
@@ -244,8 +251,8 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
     if (token > before || (token == before && may_be_equal)) continue;
     // Two epochs of one second by the server's clock, which may lag, are ordered by wall clocks.
     const bool is_same_second = Time(token.epoch) / 1s == Time(before.epoch) / 1s;
-    if (may_skip_pause(plan_, earlier) && is_same_second && token.epoch != before.epoch && plan_.clocks_differ &&
-        fleet_.next_memory_loss(earlier.entered) != sim::never)
+    if (may_skip_pause(plan_, earlier) && is_same_second && token.epoch != before.epoch &&
+        plan_.clocks_differ && fleet_.next_memory_loss(earlier.entered) != sim::never)
       continue;
     if (may_fall_below(earlier, before)) continue;
     sim::fail("the token of {} did not rise: {} has {} after {} had {}", name, hold.host->name,
@@ -257,7 +264,8 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
 /// The two cases in which tokens may fall, by "Fencing tokens" in guarantees.md.
 bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const {
   // A late answer may grant the lock when its server has ended already.
-  for (Time loss = fleet_.next_memory_loss(hold.asked); loss != sim::never && may_skip_pause(plan_, hold);
+  for (Time loss = fleet_.next_memory_loss(hold.asked);
+       loss != sim::never && may_skip_pause(plan_, hold);
        loss = fleet_.next_memory_loss(loss + 1ns)) {
     for (std::size_t at = 0; at < fleet_.size(); ++at) {
       const Time shown = fleet_[at].host().clock.since_1970() - (now() - loss);

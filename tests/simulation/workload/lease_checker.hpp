@@ -16,8 +16,9 @@ namespace workload {
 /// - the servers keep the holder's entry, so no release, removal or expiry has touched it;
 /// - its fencing token is above those of earlier holders.
 ///
-/// A strict lock is also owed its whole `timeout`, whatever the library reports (Attempt::owed).
-/// The exceptions are a loss of its server's memory, and an operator's break, which no run makes.
+/// A fail-closed lock is also owed its full `timeout`, whatever the library reports
+/// (Attempt::owed). Restarts, flushes and members of a named owner are exempt. No run breaks a lock
+/// by force.
 ///
 /// The promise to a process that is killed or paused stands, too.
 class LeaseChecker {

@@ -106,6 +106,7 @@ class NewClients {
 
   /// The client allows 3 s for the rounding of `uptime` and of MADE, and the server's clock
   /// advances only once per second. MADE is later still if the wall clock of its writer is ahead.
+  /// If the server hides its settings, the window counts from its first use instead of the flush.
   void check_wait(Time asked, mcl::RestartGuard guard) const {
     constexpr Time requests = 200ms;
     Time due = asked + restart_pause;

@@ -65,6 +65,9 @@ class RowLocks {
   /// them before the restart pause ended. Old clients wait for the whole guard instead of the
   /// pause, so only their transactions that span the restart itself are exposed. That includes a
   /// set that acquires one key before the restart and starts its function afterward.
+  ///
+  /// An exposed transaction may fail or block other writers, and is canceled when the restart guard
+  /// ends. Mutual exclusion of its RLock is still checked.
   [[nodiscard]] bool is_exposed(const Writer& writer) const {
     const bool set_spans_restart = writer.keys.size() > 1 && writer.began < restart_;
     return now() >= restart_ && (writer.locked_at < writer.pause_ends || set_spans_restart);
@@ -74,9 +77,7 @@ class RowLocks {
     const bool is_new = now() >= restart_;
     const mcl::MemcachedClient client(server_list(), {.restart_window = guard_});
     const std::string own_key = key_at_first_server(client);
-    if (!is_new)
-      mcl::with_rlock(
-          client, own_key, [] {}, guard_)();
+    if (!is_new) mcl::with_rlock(client, own_key, [] {}, guard_)();
 
     std::vector<Writer*> writers(one_of({2U, 3U}));
     std::vector<std::jthread> threads;

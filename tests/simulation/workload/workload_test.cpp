@@ -179,6 +179,9 @@ void run(std::optional<Weather> weather, BestEffort best_effort = BestEffort::no
 
 TEST(Workload, KeepsAllPromises) { run(std::nullopt); }
 TEST(RestartWorkload, FreesAndLosesNoLock) { run(Weather::restarts); }
+
+// These plans have no majority locks or server list changes, and each client's wall clock is within
+// 1 s of the servers' clocks, as best-effort mode requires.
 TEST(BestEffortWorkload, Alone) { run(std::nullopt, BestEffort::all); }
 TEST(BestEffortWorkload, MixedWithDefaultClients) { run(std::nullopt, BestEffort::some); }
 
