@@ -12,12 +12,15 @@ my %id = map { realpath($_) => lc basename($_, '.md') }
   glob("$source/examples/guide/*.md");
 my $this = $id{realpath($path)};
 
+# As on the forge, a repeated heading gets a number.
+my %uses;
 sub slug {
   my ($page, $title) = @_;
   $title = lc $title;
   $title =~ s/[^\w\s-]//g;
   $title =~ s/\s/-/g;
-  return "$page-$title";
+  my $earlier = $uses{$title}++;
+  return "$page-$title" . ($earlier ? "-$earlier" : '');
 }
 
 sub link_to {

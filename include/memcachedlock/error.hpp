@@ -1,4 +1,4 @@
-// The exceptions that the library throws. See guide/errors.md for troubleshooting.
+// The exceptions that the library throws. See `examples/guide/errors.md` for troubleshooting.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -31,7 +31,7 @@ enum class ErrorCode {
 
 /// The base class of the library's exceptions.
 ///
-/// The message says what happened and what to do about it. See `guide/errors.md` for
+/// The message says what happened and what to do about it. See `examples/guide/errors.md` for
 /// troubleshooting.
 ///
 /// Misuse of a lock, such as calling release() on a lock that the thread does not hold, throws
@@ -93,7 +93,7 @@ class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
 /// - The server is not memcached, or requires authentication. With the text protocol, missing
 ///   authentication is reported as Unavailable instead.
 /// - The server has compare-and-swap disabled (`-C`), or is out of memory.
-/// - The server has evicted items, so it could evict a lock too. See `guide/memcached.md`.
+/// - The server has evicted items, so it could evict a lock too. See `examples/guide/memcached.md`.
 /// - Another application uses the same item name as the lock. Change ClientOptions::prefix.
 ///
 /// The error also occurs under overload, when too many clients modify the same lock concurrently.
@@ -139,9 +139,10 @@ class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
 /// Thrown when the users of a key disagree about how many holders it may have.
 ///
 /// The acquisition fails because the lock could otherwise get too many holders. All users of a key
-/// must use the same LockOptions::slots and LockOptions::majority. As an exception, an exclusive
-/// lock with one slot can be mixed with a semaphore of any size, and waits until all slots are
-/// free. ZLock and OnUnavailable::proceed do not suppress this error.
+/// must use the same LockOptions::slots and LockOptions::majority, and a mismatch is detected only
+/// while they use the key at the same time. As an exception, an exclusive lock with one slot can be
+/// mixed with a semaphore of any size, and waits until all slots are free. ZLock and
+/// OnUnavailable::proceed do not suppress this error.
 class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
  public:
   /// Constructs an error from the slot counts of this lock and of the current holder.
@@ -172,10 +173,22 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
 ///
 /// A blocking call without a wait timeout also throws it after waiting for one lease duration, if
 /// the key's holder is the calling thread or is waiting, directly or indirectly, for a lock of that
-/// thread. A fail-open ZLock never throws for such a cycle, but runs unlocked. A lock counts as its
-/// acquiring thread's until the object is moved, so move a lock that another thread will release.
-/// A second shared hold that queues behind a writer is also a cycle, even if the writer would time
-/// out. See "Some deadlocks are not detected" in `src/PROTOCOL.md`.
+/// thread. A fail-open ZLock never throws for such a cycle, but runs unlocked. A lock counts as
+/// held by the thread that acquired it until the object is moved, so move a lock that another
+/// thread will release. A second shared hold that queues behind a writer is also a cycle, even if
+/// the writer would time out.
+///
+/// Some deadlocks are not detected, and last until a wait timeout, a stop request or
+/// LockOptions::max_hold ends them. That applies if the cycle includes one of these:
+/// - a majority lock, a wait for a semaphore slot, or an asynchronous call;
+/// - a mutex, a task or a database row lock;
+/// - clients with different server lists or prefixes, or a proxy with a failed node;
+/// - a held lock that has an explicit `owner`, was moved, or was passed to
+///   `until_transaction_ends`;
+/// - a fail-open ZLock object that several threads share.
+///
+/// Conversely, another process that locks the same keys in the opposite order can see a cycle that
+/// no longer exists, for up to 1 s after a lock object was moved or 4 s after a wait has ended.
 class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
  public:
   using Error::Error;
@@ -194,7 +207,7 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
 ///
 /// The message names the likely cause. A longer lease (LockOptions::timeout) survives longer
 /// outages and pauses of the process. To keep a former holder's writes out of a database, call
-/// fence() in each transaction. See `guide/guarantees.md`.
+/// fence() in each transaction. See `examples/guide/guarantees.md`.
 class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;

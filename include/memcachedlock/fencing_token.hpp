@@ -18,7 +18,7 @@ namespace memcachedlock {
 /// Each exclusive holder of a key gets a higher token than all earlier holders, even across a
 /// memcached restart. A holder that is paused for longer than its lease may write without knowing
 /// that it has lost the lock. A store that remembers the highest token per key can reject that
-/// write, as fence() does for PostgreSQL and SQLite. See `guide/guarantees.md`.
+/// write, as fence() does for PostgreSQL and SQLite. See `examples/guide/guarantees.md`.
 ///
 /// Holders of a shared lock may have equal tokens, and the tokens of semaphore holders are
 /// unordered. To detect a stale reader, compare its token with the highest token of any writer.
@@ -35,7 +35,8 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
   /// Returns the placeholder token that every holder gets in best-effort mode
   /// (ClientOptions::best_effort), which cannot issue increasing tokens. It is lower than any real
-  /// token, and fence() throws InvalidOption for it.
+  /// token, and fence() throws InvalidOption for it. Code that compares tokens itself must reject
+  /// this token, because it is the same for all holders and would let a former holder write.
   [[nodiscard]] static constexpr FencingToken unsupported() noexcept { return {0, 2}; }
   /// Returns the placeholder token of a lock object that is not held, or of a LockedWorker that is
   /// not the leader. It is lower than any real token and converts to false, and fence() always

@@ -32,22 +32,8 @@ struct OwnHolds {};
 /// The common interface of Lock, RLock, ZLock, LockSet and MajorityLock.
 ///
 /// The class meets the standard *TimedLockable* and *SharedTimedLockable* requirements, so it works
-/// with std::lock_guard, std::unique_lock, std::shared_lock and a std::scoped_lock of one lock.
-///
-///
-/// Finish all work under locks before `main()` returns or you call `exit()`. Renewal continues
-/// while static objects are destroyed, so set LockOptions::max_hold if an exit can hang.
-///
-/// Constructing a lock does not acquire it, so `-Wall` reports a lock or a wrapper that is never
-/// used. The warning is a false alarm if your own function returns an acquired lock. Do not remove
-/// that variable, or the work runs unlocked. Mark it `[[maybe_unused]]`, or define
-/// `MEMCACHEDLOCK_NO_UNUSED_WARNINGS`.
-/// @warning Do not pass several locks to `std::scoped_lock` or `std::lock`, which starve under
-/// contention and ignore LockOptions::max_wait. Both wait for one lock, call try_lock() on the
-/// others, and start over if a try_lock() fails. Because try_lock() cannot overtake the waiters in
-/// a FIFO queue, it keeps failing on a contended lock. Use a LockSet instead. Alternatively, nest
-/// guards in a fixed order. Two Lock objects with equal keys make both functions spin
-/// forever, whereas a LockSet accepts duplicate keys.
+/// with RAII guards: std::lock_guard, std::unique_lock, std::shared_lock and a std::scoped_lock of
+/// one lock.
 ///
 /// Threads may share a lock object like a std::mutex, and each thread sees and releases only its
 /// own acquisition. Even when an exclusive lock fails open (OnUnavailable::proceed), threads that
@@ -77,16 +63,35 @@ struct OwnHolds {};
 /// - If the lock was acquired asynchronously (asio.hpp), or is an RLock or ZLock with an explicit
 ///   LockOptions::owner, any thread may use it.
 ///
+/// Destroying a lock object releases every acquisition that any thread holds through it. Moving an
+/// object transfers its acquisitions and leaves it unlocked and reusable. A move assignment first
+/// releases the acquisitions of its target.
+///
 /// Moving a held RLock or ZLock does not change its owner. The original thread can still reenter
 /// the key, which then has two holders, and a nested call on the new thread waits for itself. To
-/// hand such a lock to another thread, give it a LockOptions::owner from OwnerId::unique().
+/// hand such a lock to another thread, give each job its own LockOptions::owner from a new call of
+/// OwnerId::unique(), because all threads that share one owner hold the lock together.
+///
+/// Finish all work under locks before `main()` returns or you call `exit()`. Renewal continues
+/// while static objects are destroyed, so set LockOptions::max_hold if an exit can hang.
+///
+/// Constructing a lock does not acquire it, so `-Wall` reports a lock or a wrapper that is never
+/// used. The warning is a false alarm if your own function returns an acquired lock. Do not remove
+/// that variable, or the work runs unlocked. Mark it `[[maybe_unused]]`, or define
+/// `MEMCACHEDLOCK_NO_UNUSED_WARNINGS`.
+/// @warning Do not pass several locks to `std::scoped_lock` or `std::lock`, which starve under
+/// contention and ignore LockOptions::max_wait. Both wait for one lock, call try_lock() on the
+/// others, and start over if a try_lock() fails. Because try_lock() cannot overtake the waiters in
+/// a FIFO queue, it keeps failing on a contended lock. Use a LockSet instead, or nest guards in a
+/// fixed order. Two Lock objects with equal keys make both functions spin forever, whereas a
+/// LockSet accepts duplicate keys.
 class MEMCACHEDLOCK_EXPORT LockBase {
  public:
   /// Acquires the lock, blocking until it is available.
   ///
   /// The wait is unlimited unless you set LockOptions::max_wait. After a memcached restart, the
-  /// restart guard can block even an uncontended lock for 30 s or more, and the restart pause of up
-  /// to 2 s ignores `max_wait`. See RestartGuard.
+  /// restart guard can block even an uncontended lock, and the restart pause ignores `max_wait`.
+  /// See RestartGuard.
   /// @throws Unavailable if the server does not respond, unless OnUnavailable::proceed is set.
   /// @throws ServerError if the server cannot store locks, unless OnUnavailable::proceed is set.
   /// @throws ServersDiffer if other clients use a different server list.
@@ -110,8 +115,8 @@ class MEMCACHEDLOCK_EXPORT LockBase {
   ///
   /// Returns false if the lock is held, the key has reached LockOptions::max_pending, or the
   /// restart guard blocks the acquisition. After a memcached restart, the call can block for the
-  /// restart pause of up to 2 s (see RestartGuard). It throws the same exceptions as lock(),
-  /// except TimedOut and its subclasses.
+  /// restart pause (see RestartGuard). It throws the same exceptions as lock(), except TimedOut and
+  /// its subclasses.
   [[nodiscard]] bool try_lock() { return acquire(std::chrono::nanoseconds(0), {}); }
   /// Tries to acquire the lock within `limit`, and returns whether it succeeded.
   ///

@@ -23,7 +23,10 @@
 namespace memcachedlock {
 
 /// A multi-key lock that acquires all of its keys or none, for work that modifies several objects.
-///
+/// @code
+/// memcachedlock::LockSet both(client, {"account/ann", "account/bob"});
+/// const std::lock_guard held(both);  // blocks until both keys are acquired
+/// @endcode
 /// Sets cannot deadlock with each other, regardless of the order in which you list their keys. Code
 /// that locks some of the same keys one by one must do so in the order of Key::item(), or it can
 /// deadlock with a set. Do not split a sorted list into several sets that you hold together,
@@ -39,10 +42,15 @@ namespace memcachedlock {
 ///   are acquired on the third server. With network timeouts of 300 ms and a round trip of 20 ms,
 ///   this begins at about 150 keys. Call the function again, or rely on LockOptions::renew.
 ///
+/// If several callers try to lock the same free set at once, one of them normally succeeds. They
+/// can all fail if their sets overlap but begin with different keys in the order of Key::item(), or
+/// after a server has timed out or failed. Overlapping majority sets of hundreds of keys can also
+/// all time out, unless their wait timeout is well over eight round trips plus 10 ms.
+///
 /// Up to 256 short, uncontended keys on the same server, or about 50 of the longest, are acquired
 /// in one round trip. A batch has at most 32 keys in best-effort mode and with the binary protocol.
 /// With LockOptions::majority, an acquire that is asynchronous or cannot wait takes two round trips
-/// per key. See `guide/lock-modes.md`.
+/// per key. See `examples/guide/lock-modes.md`.
 ///
 /// A renewed majority set acquires its third replicas in background threads, about 170 for 1,000
 /// keys at a round trip of 10 ms. set_thread_limit() limits their number.

@@ -18,12 +18,15 @@
 namespace memcachedlock {
 
 /// A highly available distributed lock that is held on a quorum of two out of three servers.
-///
+/// @code
+/// const memcachedlock::MemcachedClient client("locks1,locks2,locks3");
+/// memcachedlock::MajorityLock lock(client, "schema/migration");
+/// const std::lock_guard guard(lock);  // needs a quorum of two servers
+/// @endcode
 /// Each key maps to three servers in the server list, and the lock stays held while any one of them
 /// is down, slow, hung or restarting. Use it for leader election, scheduled jobs, and work that
-/// must continue during a memcached upgrade.
-/// With fewer than three servers the lock still works, but a single server failure can cause lock
-/// loss. An uncontended acquisition takes about twice as long as with a Lock.
+/// must continue during a memcached upgrade. An uncontended acquisition takes about twice as long
+/// as with a Lock. See `examples/guide/high-availability.md`.
 ///
 /// All servers must be reachable when a server list is first used, and when a lease is requested
 /// that is longer than any before.
@@ -35,10 +38,10 @@ namespace memcachedlock {
 /// after it can reach that server, so shorter holds go unnoticed.
 ///
 /// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
-/// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the
-/// first acquisition takes that long. In a rolling restart, two servers must never be in their
-/// restart guards at once. To detect restarts, the client polls the servers in the background
-/// (every 5 s by default) from its first acquisition on.
+/// ClientOptions::restart_window or the lease duration, whichever is longer. The first acquisition
+/// on new servers takes that long, even if they have been running idle for longer. In a rolling
+/// restart, two servers must never be in their restart guards at once. To detect restarts, the
+/// client polls the servers in the background (every 5 s by default) from its first acquisition on.
 ///
 /// The interface and thread safety are the same as for a LockSet with one key, including shared
 /// (read) locking. Each server issues its own fencing token, so pass the whole lease() to fence().
@@ -46,7 +49,19 @@ namespace memcachedlock {
 /// tokens of a key are named `KEY`, `^1^KEY` and `^2^KEY`, so a LockSet with LockOptions::majority
 /// must not contain both `a` and `^1^a`, whose token names would collide.
 ///
-/// See `guide/high-availability.md`.
+/// The failure of one server can still affect the lock:
+/// - With fewer than three servers, or during a server list change, one server may store two of the
+///   key's three replicas. The lock works, but that server's failure can cause lock loss.
+/// - Without LockOptions::renew, only two servers hold the lock until the first extend(). If one of
+///   them fails, extend() throws Unavailable unless it gets the third within one network timeout.
+/// - If the holder cannot reach a server to release the lock there, the key can stay blocked for
+///   one lease. A holder on all three servers also waits for a slow one in extend() and in its
+///   release.
+/// - Clients that avoid different servers are not served in FIFO order. If a second server then
+///   fails, simultaneous try_lock() calls can all fail.
+///
+/// A caller that is already waiting for a holder throws Unavailable only if the same two servers
+/// fail in two consecutive attempts, or when its wait times out.
 ///
 /// Clients avoid a server once it is more than twice as slow as the others plus 10 ms. If the
 /// servers are split between regions, clients in the region with one server can therefore get only

@@ -112,7 +112,7 @@ enum class Moved {
 ///
 /// It is safe to interrupt the change at any time, even with `kill -9`. Repeat the call to resume
 /// it. Until the last step, you can roll it back by passing the old list as `to`. See
-/// `guide/high-availability.md`.
+/// `examples/guide/high-availability.md`.
 /// @throws InvalidServers if `to` is malformed.
 /// @throws InvalidOption if MoveOptions::wait is negative, or in best-effort mode.
 /// @throws ServerError if a server is unsuitable for the change, or another change is in progress.

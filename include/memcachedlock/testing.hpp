@@ -20,7 +20,7 @@ namespace memcachedlock::testing {
 /// It supports all lock types, runs in real time, and accepts connections from child processes. For
 /// a MajorityLock, join the addresses of three servers with commas. It implements only the commands
 /// that locks, inspect() and break_lock() need, so list_locks() and diagnose() do not work with it.
-/// Neither does TLS. See "Unit testing" in `guide/recipes.md`.
+/// Neither does TLS. See "Unit testing" in `examples/guide/recipes.md`.
 ///
 /// - To test a hang, give the client a short ClientOptions::operation_timeout.
 /// - To test a restart, acquire a lock first, because a new client waits only for the restart
