@@ -26,10 +26,10 @@ perl -0777 -ne '
     my $tests = `cat tests/*/*_test.cpp tests/simulation/*/*_test.cpp tests/simulation/scenarios/*/*_test.cpp`;
     $exists{"$1.$2"} = $exists{"$1.*"} = 1 while $tests =~ /TEST(?:_[FP])?\(\s*(\w+),\s*(\w+)\)/g;
   }
-  for my $name (grep { !$exists{$_} } /`([A-Z]\w+\.(?:[A-Z]\w+|\*))(?:\/\w+)?`/g) {
+  for my $name (grep { !$exists{$_} } /(?:`|Caught by )([A-Z]\w+\.(?:[A-Z]\w+|\*))(?:\/\w+)?[`.]/g) {
     print "$ARGV names $name, which is no test\n";
     $status = 1;
   }
   END { exit $status }
-' src/*.md tests/README.md tests/simulation/README.md || status=1
+' src/*.md tests/README.md tests/simulation/{README.md,planted_faults.txt} || status=1
 exit $status
