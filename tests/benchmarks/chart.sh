@@ -4,11 +4,14 @@
 # The sides that charts show, in this order, by the names that performance.md gives them.
 chart_names='{
   "zlock-limited": "with_zlock, max_pending = 8",
-  "zlock": "with_zlock",
-  "no-lock": "no lock",
-  "for-update": "SELECT ... FOR UPDATE",
-  "for-update-limited": "FOR UPDATE, own limit of 8"
+  "zlock": "with_zlock, no limit",
+  "no-lock": "no lock"
 }'
+
+# name_chart SVG TITLE: replaces gnuplot's placeholders, which browsers show as tooltips and screen readers read aloud.
+name_chart() {
+  sed -i -e "s|<title>Gnuplot</title>|<title>$2</title>|" -e 's|<title>gnuplot_plot_[0-9a-z]*</title>||' "$1"
+}
 
 # chart JSON CASES X FIGURE linear|logarithmic SVG TITLE XLABEL [MORE]: a line for each side, of FIGURE over X,
 # from those entries of JSON for which CASES, a condition of jq, holds. It is narrow enough for a phone,
@@ -17,7 +20,7 @@ chart() {
   local json=$1 cases=$2 x=$3 figure=$4 scale=$5 svg=$6 title=$7 xlabel=$8 more=${9:-}
   {
     cat <<END
-set terminal svg size 420,560 font "sans-serif,15" noenhanced
+set terminal svg size 420,500 font "sans-serif,15" noenhanced
 set output "$svg"
 grey = "#808080"
 set title "$title" textcolor rgb grey
@@ -40,16 +43,17 @@ END
       | \"plot \" + (map(\"'-' with linespoints title '\(\$names[.[0].side])'\") | join(\", \")),
         (.[] | (.[] | \"\($x) \(.$figure)\"), \"e\")" "$json"
   } | gnuplot
+  name_chart "$svg" "$title"
 }
 
-# hot_key_chart SVG: bars of the calls per second between processes, from the output of hot_key_benchmark on standard input.
+# hot_key_chart SVG: bars of the calls per second of eight processes, from the output of hot_key_benchmark on standard input.
 hot_key_chart() {
-  # The first table has the throughput. Its columns for two and for eight hosts are the fourth and the third.
-  local rows
+  local rows title="Calls per second on one hot key, 8 processes"
+  # The first table has the throughput, and its third column of figures is for eight hosts.
   # shellcheck disable=SC2016  # Markdown
   rows=$(tr -d '`' | awk -F ' *[|] *' '
-    $2 ~ /^(with_zlock|with_lock|Redis BLPOP|pg_advisory_lock|FOR UPDATE)$/ && !seen[$2]++ {
-      printf "\"%s\" %d %d\n", $2, $6, $5
+    $2 ~ /^(with_zlock(, polling)?|with_lock|Redis BLPOP|pg_advisory_lock|FOR UPDATE|no lock, .*)$/ && !seen[$2]++ {
+      printf "\"%s\" %d %d\n", $2, $5, $2 ~ /^with_/
     }')
   gnuplot <<END
 \$rows << ROWS
@@ -58,20 +62,18 @@ ROWS
 set terminal svg size 680,320 font "sans-serif,14" noenhanced
 set output "$1"
 grey = "#808080"
-set title "Calls per second on one hot key" textcolor rgb grey
+set title "$title" textcolor rgb grey
 set key below textcolor rgb grey
-set border 1 linecolor rgb grey
-set xtics nomirror scale 0 textcolor rgb grey
-unset ytics
-set xrange [-0.6:4.6]
-set yrange [0:*]
-set offsets 0, 0, 25, 0
+set border 2 linecolor rgb grey
+set ytics nomirror scale 0 textcolor rgb grey
+unset xtics
+set xrange [0:*]
+set yrange [6.6:-0.6]
+set offsets 0, 15, 0, 0
 set style fill solid noborder
-set boxwidth 0.36
-plot \$rows using (\$0 - 0.19):2 with boxes linecolor rgb "#3b82f6" title "2 processes", \\
-  "" using (\$0 + 0.19):3 with boxes linecolor rgb "#e07b39" title "8 processes", \\
-  "" using (\$0 - 0.19):2:2 with labels offset 0,0.6 textcolor rgb grey notitle, \\
-  "" using (\$0 + 0.19):3:3 with labels offset 0,0.6 textcolor rgb grey notitle, \\
-  "" using 0:(NaN):xtic(1) notitle
+plot \$rows using (\$3 > 0 ? \$2 / 2 : NaN):0:(\$2 / 2):(0.35) with boxxyerror linecolor rgb "#3b82f6" title "memcachedlock", \\
+  "" using (\$3 > 0 ? NaN : \$2 / 2):0:(\$2 / 2):(0.35) with boxxyerror linecolor rgb "#9ca3af" title "other methods", \\
+  "" using 2:0:2:ytic(1) with labels left offset 0.5,0 textcolor rgb grey notitle
 END
+  name_chart "$1" "$title"
 }
