@@ -8,7 +8,8 @@
 //
 // Set the statement timeout with `ALTER ROLE name SET statement_timeout = '2s'`, because PgBouncer
 // rejects it in a connection string. It does not apply to a commit that waits for a synchronous
-// standby. PostgreSQL's `max_connections` must cover the pools of all processes.
+// standby. Set `idle_in_transaction_session_timeout` for the role too. PostgreSQL's
+// `max_connections` must cover the pools of all processes.
 //
 // If you connect directly, add `target_session_attrs=read-write`, which rejects a demoted primary.
 // Open connections are not checked again, so the handler discards one after a read-only error.
