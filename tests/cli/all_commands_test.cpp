@@ -2,7 +2,9 @@
 #include <gtest/gtest.h>
 
 #include <fstream>
+#include <ranges>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "cli/cli_fixture.hpp"
@@ -81,6 +83,35 @@ TEST_F(Cli, RunHelpPointsToCommonOptionsAndDoesNotRequireTheKeyTwice) {
   EXPECT_PRED_FORMAT2(testing::IsSubstring, "--servers", help);
   EXPECT_PRED_FORMAT2(testing::IsSubstring, "--scope", help);
   EXPECT_PRED_FORMAT2(testing::IsNotSubstring, "REQUIRED", help);
+}
+
+TEST_F(Cli, RunHelpShowsWhereTheCommandGoes) {
+  EXPECT_PRED_FORMAT2(testing::IsSubstring,
+                      "\nUsage: memcachedlock run [OPTIONS] KEY -- COMMAND [ARGUMENT...]\n",
+                      run({"run", "--help"}).output);
+}
+
+TEST_F(Cli, HelpFits80ColumnsAndHidesParserDetails) {
+  for (Words words : std::vector<Words>{{},
+                                        {"run"},
+                                        {"inspect"},
+                                        {"list"},
+                                        {"top"},
+                                        {"break"},
+                                        {"doctor"},
+                                        {"servers"},
+                                        {"servers", "show"},
+                                        {"servers", "move"}}) {
+    std::string usage = "Usage: memcachedlock ";
+    for (const std::string& word : words) usage += word + ' ';
+    words.emplace_back("--help");
+    const std::string help = run(words).output;
+    EXPECT_PRED_FORMAT2(testing::IsSubstring, usage + "[OPTIONS]", help);
+    for (const auto row : std::views::split(help, '\n'))
+      EXPECT_LE(row.size(), 80U) << std::string_view(row);
+    for (const char* const detail : {"Excludes:", "INT in", ":{"})
+      EXPECT_PRED_FORMAT2(testing::IsNotSubstring, detail, help);
+  }
 }
 
 TEST_F(Cli, HelpAndVersionAreNoErrors) {
