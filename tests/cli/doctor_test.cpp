@@ -180,8 +180,9 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   }
   const Ended none = run_at("/no/socket", {"doctor"});
   EXPECT_EQ(none.status, 2);
-  EXPECT_NE(none.output.find("to start one: memcached -M -F -m 64 -s /no/socket"),
-            std::string::npos)
+  EXPECT_NE(
+      none.output.find("to start one: memcached -M -F -m 64 -o slab_automove=0 -s /no/socket"),
+      std::string::npos)
       << none.output;
   {
     mcl::Lock first(patient_client(fit.address()), "job");
