@@ -91,5 +91,30 @@ TEST(Combiner, SendsAJobThatFitsIntoNoBatchAlthoughOtherThreadsKeepSending) {
   may_finish.count_down();
 }
 
+TEST(Combiner, KeepsJobsForThroughputFromTakingOrBlockingTheOtherSenders) {
+  constexpr std::size_t batch_size = 4;
+  Combiner<Job, batch_size> combiner(2);
+  const auto run = [&](OptimizeFor goal, const auto& on_send) {
+    Job job{.writes = batch_size};
+    combiner.run(job, goal, {Clock::now(), 1h}, [&](std::span<Job* const>) { on_send(); });
+  };
+  std::latch may_finish(1);
+  std::atomic<bool> was_second_sent = false;
+  std::atomic<bool> was_urgent_sent = false;
+  std::vector<std::jthread> threads;
+  threads.emplace_back([&] { run(OptimizeFor::throughput, [&] { may_finish.wait(); }); });
+  EXPECT_TRUE(eventually([&] { return combiner.is_busy(OptimizeFor::throughput); }));
+
+  run(OptimizeFor::latency, [&] {
+    threads.emplace_back([&] { run(OptimizeFor::throughput, [&] { was_second_sent = true; }); });
+    std::this_thread::sleep_for(50ms);
+    threads.emplace_back([&] { run(OptimizeFor::latency, [&] { was_urgent_sent = true; }); });
+    std::this_thread::sleep_for(50ms);
+  });
+  EXPECT_TRUE(eventually([&] { return was_urgent_sent.load(); }));
+  EXPECT_FALSE(was_second_sent);
+  may_finish.count_down();
+}
+
 }  // namespace
 }  // namespace memcachedlock::detail::combiner_test
