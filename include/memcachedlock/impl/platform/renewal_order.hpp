@@ -117,8 +117,7 @@ class RenewalOrder {
   }
   [[nodiscard]] static bool is_urgent(const Candidate& candidate, Clock::time_point now) {
     const auto& [times, request_time] = candidate;
-    // Nothing may be added to `now`, which is the maximum when a scheduler stops its tasks.
-    return !is_provisional(times) && now >= times.latest - window_of(times) / 2 - request_time;
+    return !is_provisional(times) && now + request_time >= times.latest - window_of(times) / 2;
   }
 
   unsigned overtakes_ = 0;
