@@ -116,5 +116,31 @@ TEST(Combiner, KeepsJobsForThroughputFromTakingOrBlockingTheOtherSenders) {
   may_finish.count_down();
 }
 
+/// Queues a small job, a large one and another small one behind a sender. Returns whether the large
+/// job was sent last.
+bool overtakes_large_job(OptimizeFor goal) {
+  Combiner<Job, 2> combiner(1);
+  std::array<Job, 3> jobs{{{.writes = 1}, {.writes = 2}, {.writes = 1}}};
+  std::vector<const Job*> sent;
+  std::vector<std::jthread> threads;
+  const auto send = [&](std::span<Job* const> batch) { sent.append_range(batch); };
+
+  Job first;
+  combiner.run(first, goal, {Clock::now(), 1h}, [&](std::span<Job* const> /*batch*/) {
+    for (Job& job : jobs) {
+      threads.emplace_back([&] { combiner.run(job, goal, {Clock::now(), 1h}, send); });
+      std::this_thread::sleep_for(50ms);
+    }
+  });
+  threads.clear();
+
+  return sent.back() == &jobs[1];
+}
+
+TEST(Combiner, LetsOnlyJobsForLatencyOvertakeOneThatDoesNotFit) {
+  EXPECT_TRUE(eventually([] { return overtakes_large_job(OptimizeFor::latency); }));
+  EXPECT_TRUE(eventually([] { return !overtakes_large_job(OptimizeFor::throughput); }));
+}
+
 }  // namespace
 }  // namespace memcachedlock::detail::combiner_test
