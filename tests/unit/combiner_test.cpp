@@ -123,7 +123,9 @@ bool overtakes_large_job(OptimizeFor goal) {
   std::array<Job, 3> jobs{{{.writes = 1}, {.writes = 2}, {.writes = 1}}};
   std::vector<const Job*> sent;
   std::vector<std::jthread> threads;
-  const auto send = [&](std::span<Job* const> batch) { sent.append_range(batch); };
+  const auto send = [&](std::span<Job* const> batch) {
+    sent.insert(sent.end(), batch.begin(), batch.end());
+  };
 
   Job first;
   combiner.run(first, goal, {Clock::now(), 1h}, [&](std::span<Job* const> /*batch*/) {
