@@ -84,19 +84,35 @@ TEST_P(Bypass, ReadsResponsesThatAreSplitAtEveryByte) {
   EXPECT_EQ(set.release(), mcl::Release::lost);
 }
 
+// The hold strikes only once, and may hit the background cleanup of the previous timeout instead of
+// the call, so each case is repeated until the call times out.
 TEST_P(Bypass, TimesOutWithinAReplyAndThenRecovers) {
   mcl::LockSet set = warm_set(limit_of_hangs);
-  for (const std::size_t bytes : {0U, 3U, 500U}) {
+  const auto lock_times_out = [&](std::size_t bytes) {
     proxy.arm({.fault = Fault::hold_reply, .after = bytes});
-    EXPECT_THROW(set.lock(), mcl::Unavailable) << bytes;
+    try {
+      set.lock();
+    } catch (const mcl::Unavailable&) {
+      return true;
+    }
+    (void)set.release();
+    return false;
+  };
+  for (const std::size_t bytes : {0U, 3U, 500U}) {
+    EXPECT_TRUE(eventually([&] { return lock_times_out(bytes); })) << bytes;
     proxy.heal();
     warm(set);
   }
-  for (const std::size_t bytes : {0U, 11U}) {
+
+  const auto release_times_out = [&](std::size_t bytes) {
     until_answered([&] { set.lock(); });
     proxy.arm({.fault = Fault::hold_reply, .after = bytes});
-    EXPECT_EQ(set.release(), mcl::Release::unavailable) << bytes;
+    const mcl::Release result = set.release();
     proxy.heal();
+    return result == mcl::Release::unavailable;
+  };
+  for (const std::size_t bytes : {0U, 11U}) {
+    EXPECT_TRUE(eventually([&] { return release_times_out(bytes); })) << bytes;
     warm(set);
   }
 }
