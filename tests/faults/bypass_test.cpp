@@ -93,9 +93,9 @@ TEST_P(Bypass, TimesOutWithinAReplyAndThenRecovers) {
     try {
       set.lock();
     } catch (const mcl::Unavailable&) {
-      return true;
+      return proxy.struck();
     }
-    (void)set.release();
+    EXPECT_NE(set.release(), mcl::Release::lost) << bytes;
     return false;
   };
   for (const std::size_t bytes : {0U, 3U, 500U}) {
@@ -108,8 +108,10 @@ TEST_P(Bypass, TimesOutWithinAReplyAndThenRecovers) {
     until_answered([&] { set.lock(); });
     proxy.arm({.fault = Fault::hold_reply, .after = bytes});
     const mcl::Release result = set.release();
+    const bool has_struck = proxy.struck();
     proxy.heal();
-    return result == mcl::Release::unavailable;
+    EXPECT_NE(result, mcl::Release::lost) << bytes;
+    return has_struck && result == mcl::Release::unavailable;
   };
   for (const std::size_t bytes : {0U, 11U}) {
     EXPECT_TRUE(eventually([&] { return release_times_out(bytes); })) << bytes;
