@@ -137,6 +137,31 @@ TEST_F(LoopUnderLoad, ServesOneKeyInTheOrderOfTheCalls) {
   }
 }
 
+// Locks with their own owners bypass the local queue, so each takes a place in memcached's. All
+// join before the first release, because an acquire can be overtaken while it pauses for a
+// compaction of the record.
+TEST_F(LoopUnderLoad, ServesNamedOwnersInTheOrderOfTheCalls) {
+  constexpr int waiters = 200;
+  mcl::RLock held(client, "key");
+  held.lock();
+  std::deque<mcl::RLock> locks;
+  std::vector<int> order;
+  int released = 0;
+  for (int number = 0; number < waiters; ++number) {
+    auto& lock =
+        locks.emplace_back(client, "key", mcl::LockOptions{.owner = mcl::OwnerId::unique()});
+    AsyncAcquire(lock, std::nullopt, [&, number](const std::exception_ptr&, bool is_held) {
+      EXPECT_TRUE(is_held);
+      order.push_back(number);
+      AsyncRelease(lock, [&](const std::exception_ptr&, mcl::Release) { ++released; }).start();
+    }).start();
+  }
+  sim::await([&] { return sim::waiters(server, "key") == waiters; });
+  held.unlock();
+  sim::await([&] { return released == waiters; });
+  EXPECT_TRUE(std::ranges::is_sorted(order)) << testing::PrintToString(order);
+}
+
 TEST_F(LoopUnderLoad, FindsAKeyFreeWhoseReleaseItHasBegun) {
   for (int round = 0; round < 20; ++round) {
     mcl::Lock first(client, "key");
