@@ -153,7 +153,10 @@ TEST_F(LoopUnderLoad, ServesNamedOwnersInTheOrderOfTheCalls) {
     AsyncAcquire(lock, std::nullopt, [&, number](const std::exception_ptr&, bool is_held) {
       EXPECT_TRUE(is_held);
       order.push_back(number);
-      AsyncRelease(lock, [&](const std::exception_ptr&, mcl::Release) { ++released; }).start();
+      AsyncRelease(lock, [&](const std::exception_ptr&, mcl::Release outcome) {
+        EXPECT_EQ(outcome, mcl::Release::released);
+        ++released;
+      }).start();
     }).start();
   }
   sim::await([&] { return sim::waiters(server, "key") == waiters; });
